@@ -131,7 +131,7 @@ FROM ?= 0
 simulate: ## simulate a pipeline with every kind of fault: SEEDS runs, starting at seed FROM
 	@tools/setup.sh rust build
 	TAILPOST_SIM_SEEDS=$(SEEDS) TAILPOST_SIM_FROM=$(FROM) TAILPOST_SIM_THREADS=$$(nproc) \
-	  cargo test --package tailpost-engine $(LOCKED) --profile simulate --lib -- simulation::seeds --nocapture
+	  cargo test --package tailpost-relay $(LOCKED) --profile simulate --lib -- simulation::seeds --nocapture
 
 # The tests that depend most on the server version: the example, authentication, lost slots, shutdowns and crashes, positions
 # inside transactions, publications, and the text form of every type. Not part of `test`.

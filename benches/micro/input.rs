@@ -3,7 +3,8 @@
 use std::path::{Path, PathBuf};
 
 use bytes::{BufMut, Bytes, BytesMut};
-use tailpost_base::config::{self, Pipeline, ProcessEnvironment};
+use tailpost_config as config;
+use tailpost_config::{Pipeline, ProcessEnvironment};
 
 /// Number of events in a PostgreSQL transaction. The captured MySQL transaction has 25.
 const IN_TRANSACTION: u64 = 100;

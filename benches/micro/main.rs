@@ -8,15 +8,15 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use criterion::{BatchSize, Criterion, Throughput, criterion_group, criterion_main};
-use tailpost_base::config::{SourceConfig, Template};
-use tailpost_base::model::acks::Seq;
-use tailpost_base::model::event::ChangeEvent;
-use tailpost_base::model::position::{Lsn, Position, PostgresPosition};
-use tailpost_base::model::progress::{RecordOutcome, WatermarkProgress};
-use tailpost_base::model::record::Record;
-use tailpost_base::model::skip::SkipCounts;
-use tailpost_engine::relay::window::{InFlightWindow, WindowLimits};
+use tailpost_config::{SourceConfig, Template};
+use tailpost_core::acks::Seq;
+use tailpost_core::event::ChangeEvent;
+use tailpost_core::position::{Lsn, Position, PostgresPosition};
+use tailpost_core::progress::{RecordOutcome, WatermarkProgress};
+use tailpost_core::record::Record;
+use tailpost_core::skip::SkipCounts;
 use tailpost_processors::{ProcessOutcome, ProcessorChain};
+use tailpost_relay::relay::window::{InFlightWindow, WindowLimits};
 use tailpost_sinks::kafka;
 use tailpost_sources::{mysql, postgres};
 

@@ -9,12 +9,12 @@ use std::hint::black_box;
 use std::process::ExitCode;
 use std::time::Instant;
 
-use tailpost_base::config::{Pipeline, SourceConfig};
-use tailpost_base::model::acks::{Acks, Seq};
-use tailpost_base::model::batch::LogBatch;
-use tailpost_base::model::progress::{RecordOutcome, WatermarkProgress};
-use tailpost_engine::relay::window::{InFlightWindow, WindowLimits};
+use tailpost_config::{Pipeline, SourceConfig};
+use tailpost_core::acks::{Acks, Seq};
+use tailpost_core::batch::LogBatch;
+use tailpost_core::progress::{RecordOutcome, WatermarkProgress};
 use tailpost_processors::{ProcessOutcome, ProcessorChain};
+use tailpost_relay::relay::window::{InFlightWindow, WindowLimits};
 use tailpost_sinks::RECORD_OVERHEAD;
 use tailpost_sources::{mysql, postgres};
 

@@ -9,12 +9,13 @@ use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
-use tailpost_base::config::environment::OptionalSecrets;
-use tailpost_base::config::pipeline_names::list_files_with_pipeline_names;
-use tailpost_base::config::{self, ProcessEnvironment};
-use tailpost_base::model::report::error_text::error_chain;
-use tailpost_base::model::report::plural::count_of;
-use tailpost_io::stores::audit::{
+use tailpost_config as config;
+use tailpost_config::ProcessEnvironment;
+use tailpost_config::environment::OptionalSecrets;
+use tailpost_config::pipeline_names::list_files_with_pipeline_names;
+use tailpost_core::report::error_text::error_chain;
+use tailpost_core::report::plural::count_of;
+use tailpost_stores::audit::{
     AuditVerifier, LineFault, LineHash, is_audit_log_locked, list_rotated_files, rotation_number,
 };
 

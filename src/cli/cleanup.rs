@@ -4,16 +4,16 @@ use std::process::ExitCode;
 
 use clap::Args;
 use serde_json::json;
-use tailpost_base::config::{LoadedPipeline, Pipeline};
-use tailpost_base::model::position::Position;
-use tailpost_base::model::report::error_text::error_chain;
-use tailpost_base::model::report::plural::{agree, count_of};
-use tailpost_engine::readers::unpublished;
-use tailpost_engine::supervisor::new_pipeline_status;
-use tailpost_io::stores::checkpoints::{CheckpointError, read_saved_position};
+use tailpost_config::{LoadedPipeline, Pipeline};
+use tailpost_core::position::Position;
+use tailpost_core::report::error_text::error_chain;
+use tailpost_core::report::plural::{agree, count_of};
 use tailpost_observe::logs::{self, LogFormat};
+use tailpost_readers::unpublished;
+use tailpost_relay::supervisor::new_pipeline_status;
 use tailpost_sources::SourceError;
 use tailpost_sources::cleanup::{CleanupContext, ManualCleanup, ReplayedRowsError, ReplayedSink, UnsentRowCounts};
+use tailpost_stores::checkpoints::{CheckpointError, read_saved_position};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 

@@ -10,8 +10,8 @@ use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
 use serde_json::json;
-use tailpost_base::model::report::error_text::error_chain;
 use tailpost_convert::{Conversion, debezium};
+use tailpost_core::report::error_text::error_chain;
 
 use super::shared::new_file::{NewFileError, write_new_file};
 use super::shared::output;

@@ -37,7 +37,8 @@ use std::process::ExitCode;
 
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use remote::pause::PauseAction;
-use tailpost_base::config::{self, LoadedPipeline, ProcessEnvironment};
+use tailpost_config as config;
+use tailpost_config::{LoadedPipeline, ProcessEnvironment};
 use tokio::runtime::Runtime;
 
 const SUCCESS: ExitCode = ExitCode::SUCCESS;

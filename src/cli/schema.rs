@@ -2,7 +2,7 @@
 
 use std::process::ExitCode;
 
-use tailpost_base::config::json_schema;
+use tailpost_config::json_schema;
 
 pub(super) fn run() -> ExitCode {
     super::shared::output::print_and_return_exit_code(format!("{:#}\n", json_schema()))

@@ -4,13 +4,13 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use clap::Args;
-use tailpost_base::config::Pipeline;
-use tailpost_base::model::position::Position;
-use tailpost_base::model::report::error_text::error_chain;
-use tailpost_engine::readers::tail;
-use tailpost_io::stores::checkpoints::read_saved_position;
+use tailpost_config::Pipeline;
+use tailpost_core::position::Position;
+use tailpost_core::report::error_text::error_chain;
 use tailpost_observe::logs;
 use tailpost_observe::logs::LogFormat;
+use tailpost_readers::tail;
+use tailpost_stores::checkpoints::read_saved_position;
 use tokio_util::sync::CancellationToken;
 
 use super::shared::pipeline_choice::{OnePipelineArguments, narrow_pipeline_to_sink};

@@ -6,8 +6,9 @@ use std::process::ExitCode;
 
 use clap::Args;
 use serde_json::{Value, json};
-use tailpost_base::config::environment::OptionalSecrets;
-use tailpost_base::config::{self, ConfigErrors, LineAndColumn, LoadedPipeline, ProcessEnvironment};
+use tailpost_config as config;
+use tailpost_config::environment::OptionalSecrets;
+use tailpost_config::{ConfigErrors, LineAndColumn, LoadedPipeline, ProcessEnvironment};
 
 use super::shared::output::{print_and_report_write_error, print_json};
 use super::shared::pipeline_choice::PipelineListArguments;

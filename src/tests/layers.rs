@@ -6,25 +6,13 @@ use regex::Regex;
 
 use super::tree::product_files;
 
-/// The modules of the crates that have several layers, from the bottom up. Modules of one layer do not import each other.
-const LAYERS: &[&[&str]] = &[
-    &["model", "encoding", "relay"],
-    &["config", "status", "clients", "supervisor"],
-    &["json", "stores", "readers"],
-];
-
 /// Only these paths may choose by the kind of source, or call one source's own module.
-const KNOW_SOURCES: [&str; 4] = [
-    "crates/sources/",
-    "crates/base/src/config/",
-    "crates/convert/",
-    "src/cli/demo/",
-];
+const KNOW_SOURCES: [&str; 4] = ["crates/sources/", "crates/config/", "crates/convert/", "src/cli/demo/"];
 
 /// These paths may also choose by the kind of a position. They write it in a database's own format, or name a database's
 /// own setting in a remedy.
 const KNOW_POSITIONS: [&str; 4] = [
-    "crates/base/src/model/position/",
+    "crates/core/src/position/",
     "crates/processors/src/dead_letter/event_position.rs",
     "crates/processors/src/envelope/change/",
     "crates/processors/src/table/",
@@ -42,13 +30,6 @@ static NAMED_SOURCE: LazyLock<Regex> = LazyLock::new(|| {
 });
 static CHOICE_OF_SOURCE: LazyLock<Regex> =
     LazyLock::new(|| Regex::new(r"\b(?:crate|super)::(?:\{[^}]*)?\bdatabase\b").unwrap());
-static LAYER_OF_FILE: LazyLock<Regex> = LazyLock::new(|| Regex::new(r"^crates/(?:base|io|engine)/src/(\w+)/").unwrap());
-static PATH: LazyLock<Regex> = LazyLock::new(|| Regex::new(r"\b(crate::|(?:super::)+)(\w+|\{)").unwrap());
-
-fn is_below(other: &str, module: &str) -> bool {
-    let layer = |name| LAYERS.iter().position(|layer| layer.contains(&name));
-    matches!((layer(other), layer(module)), (Some(lower), Some(upper)) if lower < upper)
-}
 
 /// In `sources`, only one file names the sources, and only the modules at the top use that file.
 fn breaks_source_contract(file: &str, line: &str) -> bool {
@@ -68,8 +49,6 @@ fn breaks_source_contract(file: &str, line: &str) -> bool {
 
 /// Returns a line for each forbidden import in one file.
 fn violations(file: &str, code: &str) -> Vec<String> {
-    let module = LAYER_OF_FILE.captures(file).map(|found| found[1].to_owned());
-    let up_to_root = "super::".repeat(file.trim_end_matches("/mod.rs").split('/').skip(3).count());
     let [knows_sources, knows_positions] =
         [KNOW_SOURCES, KNOW_POSITIONS].map(|paths| paths.iter().any(|path| file.starts_with(path)));
     let mut found = Vec::new();
@@ -83,37 +62,17 @@ fn violations(file: &str, code: &str) -> Vec<String> {
         if breaks_source_contract(file, line) {
             found.push(format!("{file}:{number}: reaches a source; use a trait of `contract`"));
         }
-        let Some(module) = &module else { continue };
-        for (_, [start, other]) in PATH.captures_iter(line).map(|path| path.extract()) {
-            if (start == "crate::" || start == up_to_root) && other != module && !is_below(other, module) {
-                found.push(format!(
-                    "{file}:{number}: imports `{other}`, which is not in a layer below `{module}`"
-                ));
-            }
-        }
     }
     found
 }
 
 #[test]
-fn each_module_imports_only_from_the_layers_below() {
+fn only_the_adapters_choose_by_the_kind_of_database() {
     let found: Vec<_> = product_files()
         .iter()
         .flat_map(|file| violations(&file.path, &file.code))
         .collect();
     assert!(found.is_empty(), "see docs/architecture.md:\n{}", found.join("\n"));
-}
-
-#[test]
-fn an_import_from_a_higher_or_the_same_layer_is_a_violation() {
-    let text = "use crate::model::Record;\nuse crate::json::Reader;\nlet a = super::super::status::f();\nuse crate::config::Pipeline;";
-    assert_eq!(
-        violations("crates/base/src/config/a.rs", text),
-        [
-            "crates/base/src/config/a.rs:2: imports `json`, which is not in a layer below `config`",
-            "crates/base/src/config/a.rs:3: imports `status`, which is not in a layer below `config`"
-        ]
-    );
 }
 
 #[test]

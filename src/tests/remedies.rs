@@ -1,7 +1,7 @@
 //! Checks that each remedy in the product's texts reaches the field of `Diagnosis`.
 
 use regex::Regex;
-use tailpost_base::model::report::diagnosis::Diagnosis;
+use tailpost_core::report::diagnosis::Diagnosis;
 
 use super::tree::product_files;
 

@@ -52,11 +52,7 @@ fn each_test_in_the_table_of_guarantees_exists_and_is_not_ignored() {
     let running = Regex::new(
         r"[^\]](?-u)\n *#\[(?:tokio::)?test[ -~]*\n *(?:async )?fn (\w+)|(?-u)over_each\w*!\(\s*(\w+):(?:[\s\w#\[\],]*,)?\s*\w",
     ).unwrap();
-    let code = String::from_iter(
-        rust_files(&["tests", "crates/engine"])
-            .into_iter()
-            .map(|file| file.code),
-    );
+    let code = String::from_iter(rust_files(&["tests", "crates/relay"]).into_iter().map(|file| file.code));
     let running = Vec::from_iter(running.captures_iter(&code).map(|found| found.extract::<1>().1[0]));
     let table = fs::read_to_string(format!("{ROOT}/tests/guarantees/README.md")).unwrap();
     let cells = table.lines().filter_map(|line| line.split(" | ").nth(1));

@@ -4,17 +4,15 @@
 //! `NAME.report.txt`. After an intended change, `TAILPOST_TEST_ACCEPT=1` rewrites these files. Read them before you
 //! commit them.
 
-use std::env;
-use std::fs;
 use std::path::{Path, PathBuf};
+use std::{env, fs};
 
-use crate::support::EditText;
-use crate::support::TestBed;
 use crate::support::beds::mysql::MysqlBed;
 use crate::support::beds::topics::Plot;
 use crate::support::cli::{Ended, tailpost, tailpost_reading};
 use crate::support::mysql::Flavor;
 use crate::support::relay::Relay;
+use crate::support::{EditText, TestBed};
 
 /// A connector of `tests/data/convert`.
 struct Sample {

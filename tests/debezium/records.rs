@@ -8,8 +8,6 @@ use postgres::config::Host;
 use serde::Deserialize;
 use serde_json::{Map, Value};
 
-use crate::support::EditText;
-use crate::support::TestBed;
 use crate::support::beds::any::ANY_OUTBOX;
 use crate::support::beds::mysql::MysqlBed;
 use crate::support::beds::topics::Plot;
@@ -17,6 +15,7 @@ use crate::support::cli::tailpost_reading;
 use crate::support::kafka::Record;
 use crate::support::mysql::Flavor;
 use crate::support::relay::Relay;
+use crate::support::{EditText, TestBed};
 
 /// The settings of the worker that produced the golden records.
 const WORKER: &str = "key.converter=org.apache.kafka.connect.storage.StringConverter

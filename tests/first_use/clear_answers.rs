@@ -1,10 +1,9 @@
 //! A newcomer's mistakes and outages get answers that do not mislead.
 
+use super::newcomer::Newcomer;
 use crate::support::cli::tailpost;
 use crate::support::relay::free_address;
 use crate::support::{ANY_OUTBOX, Bed, DEAD_LETTERS, DEADLINE, Db, EditText, Event, eventually, over_each};
-
-use super::newcomer::Newcomer;
 
 #[test]
 #[ignore = "make test-all"]

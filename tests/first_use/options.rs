@@ -5,7 +5,10 @@ use std::fs;
 use serde_json::{Value, json};
 
 use super::newcomer::{Newcomer, PASSWORD, summary};
-use crate::support::queues::{Queue, nats::Nats, rabbitmq::Rabbitmq, redis::Redis};
+use crate::support::queues::Queue;
+use crate::support::queues::nats::Nats;
+use crate::support::queues::rabbitmq::Rabbitmq;
+use crate::support::queues::redis::Redis;
 use crate::support::target::{Answer, Target};
 use crate::support::{Db, EditText, over_each};
 

@@ -1,6 +1,6 @@
 //! Events arrive in commit order, and each key goes to the partition that Java clients would choose.
 
-use tailpost_base::model::position::LogCoordinates;
+use tailpost_core::position::LogCoordinates;
 
 use crate::support::{ANY_OUTBOX, Bed, DEADLINE, Db, Emit, Event, OUTBOX, TestBed, eventually, over_each};
 

@@ -3,7 +3,7 @@
 
 use std::collections::HashSet;
 
-use tailpost_base::model::position::Position;
+use tailpost_core::position::Position;
 
 use crate::support::beds::topics::Plot;
 use crate::support::kafka::Record;

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use rustix::process::Signal;
-use tailpost_base::model::position::Position;
+use tailpost_core::position::Position;
 
 use crate::support::beds::any::LogEnd;
 use crate::support::faults::proxy::Proxy;
@@ -161,8 +161,8 @@ impl Trial {
 
 /// A pipeline's confirmed and saved positions.
 struct Watermark {
-    confirmed: Option<tailpost_base::model::position::Lsn>,
-    saved: Option<tailpost_base::model::position::LogCoordinates>,
+    confirmed: Option<tailpost_core::position::Lsn>,
+    saved: Option<tailpost_core::position::LogCoordinates>,
 }
 
 /// Waits until the whole load is written, relayed and saved, and checks the delivered records.

@@ -5,9 +5,8 @@ use mongodb::bson::spec::BinarySubtype;
 use mongodb::bson::{Binary, Bson, DateTime, Decimal128, Uuid, doc};
 
 use super::{PIPELINE, assert_arrived, numbered, write};
-use crate::support::DEAD_LETTERS;
-use crate::support::EditText;
 use crate::support::beds::mongodb::MongodbBed;
+use crate::support::{DEAD_LETTERS, EditText};
 
 const ID: &str = "6955b900a1b2c3d4e5f60718";
 

@@ -3,10 +3,9 @@
 use mongodb::bson::doc;
 
 use super::{PIPELINE, assert_arrived, with_start, write};
-use crate::support::EditText;
 use crate::support::beds::mongodb::MongodbBed;
 use crate::support::server::OwnServer;
-use crate::support::variable;
+use crate::support::{EditText, variable};
 
 const LOGIN: &str = "tailpost:tailpost-pw";
 

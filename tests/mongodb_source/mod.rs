@@ -18,11 +18,10 @@ use std::ops::RangeInclusive;
 
 use mongodb::bson::{Bson, Document, doc};
 
-use crate::support::DEADLINE;
-use crate::support::EditText;
 use crate::support::beds::mongodb::MongodbBed;
 use crate::support::relay::Relay;
 use crate::support::target::Target;
+use crate::support::{DEADLINE, EditText};
 
 /// The id of each event is its `_id`.
 const PIPELINE: &str = "

@@ -3,13 +3,12 @@
 use mongodb::bson::{DateTime, Document, doc};
 
 use super::{PIPELINE, assert_arrived, assert_halts, fail_commands, numbered, with_start, write};
-use crate::support::EditText;
 use crate::support::beds::mongodb::{MongodbBed, address_of};
 use crate::support::cli::{Ended, tailpost};
 use crate::support::faults::proxy::Proxy;
 use crate::support::relay::Relay;
 use crate::support::server::OwnServer;
-use crate::support::variable;
+use crate::support::{EditText, variable};
 
 fn init(bed: &MongodbBed, more: &[&str]) -> Ended {
     let target = format!("kafka://{}", bed.kafka.brokers);

@@ -1,13 +1,12 @@
 //! Compressed binlogs give the same events as uncompressed ones, and need no more memory.
 
-use crate::support::DEADLINE;
-use crate::support::EditText;
 use crate::support::beds::mysql::MysqlBed;
 use crate::support::kafka::Record;
 use crate::support::mysql::Script;
 use crate::support::mysql::binlog::Binlog;
 use crate::support::relay::Relay;
 use crate::support::server::OwnServer;
+use crate::support::{DEADLINE, EditText};
 
 const PIPELINE: &str = "
 apiVersion: tailpost/v1

@@ -4,9 +4,10 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use tailpost_base::config::{self, ProcessEnvironment};
-use tailpost_base::model::batch::LogBatch;
-use tailpost_base::status::SourceStatus;
+use tailpost_config as config;
+use tailpost_config::ProcessEnvironment;
+use tailpost_core::batch::LogBatch;
+use tailpost_core::status::SourceStatus;
 use tailpost_sources::mysql::{AcceptedGapEnd, MysqlSource};
 use tailpost_sources::{
     BatchSender, CheckpointRequest, CheckpointResponder, LogChannel, PipelineIdentity, RecoveryOverride, SourceError,
@@ -34,7 +35,7 @@ struct Bench {
     source: JoinHandle<Result<(), SourceError>>,
     answer: Option<CheckpointResponder>,
     batches: mpsc::Receiver<LogBatch>,
-    _confirmed: watch::Sender<Option<tailpost_base::model::position::Position>>,
+    _confirmed: watch::Sender<Option<tailpost_core::position::Position>>,
 }
 
 impl Bench {
@@ -71,7 +72,7 @@ impl Bench {
             confirmed,
             stop: CancellationToken::new(),
             claim: StartPositionSource::Ask(question),
-            source_status: SourceStatus::new(tailpost_engine::supervisor::new_pipeline_status(&pipeline)),
+            source_status: SourceStatus::new(tailpost_relay::supervisor::new_pipeline_status(&pipeline)),
             diversion: None,
         };
         let runtime = Runtime::new().expect("a runtime");

@@ -3,7 +3,7 @@
 
 use std::fs;
 
-use tailpost_base::model::position::MysqlBase;
+use tailpost_core::position::MysqlBase;
 
 use crate::support::beds::mysql::MysqlBed;
 use crate::support::mysql::Script;

@@ -1,6 +1,6 @@
 //! Where reading begins and resumes in a binlog, for each way of naming a position.
 
-use tailpost_base::model::position::MysqlBase;
+use tailpost_core::position::MysqlBase;
 
 use crate::support::beds::mysql::MysqlBed;
 use crate::support::mysql::binlog::{Binlog, insert, log_end, over_each_binlog, values, wait_saved_to_the_end};
@@ -170,7 +170,7 @@ fn transactions_purged_before_the_first_start_are_not_a_gap(binlog: Binlog) {
             assert!(line.contains("the start position") && line.contains("purged"), "{line}");
             let purged: String = admin.query_first("SELECT @@GLOBAL.gtid_purged").unwrap().unwrap();
             assert!(!purged.is_empty());
-            let purged: tailpost_base::model::position::gtid::GtidSet = purged.parse().unwrap();
+            let purged: tailpost_core::position::gtid::GtidSet = purged.parse().unwrap();
             assert!(
                 matches!(&saved.base, MysqlBase::Gtids(done) if purged.is_subset(done)),
                 "{saved}"

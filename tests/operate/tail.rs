@@ -1,9 +1,8 @@
 //! `tailpost tail` shows what a pipeline would publish now. It runs beside the pipeline and leaves no trace.
 
-use std::fs;
 use std::io::{BufRead as _, BufReader, Read as _};
 use std::process::{Child, Command, Stdio};
-use std::thread;
+use std::{fs, thread};
 
 use serde_json::{Value, json};
 

@@ -4,11 +4,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tailpost_base::config::{self, Pipeline, ProcessEnvironment};
-use tailpost_base::model::batch::LogBatch;
-use tailpost_base::model::event::Change;
-use tailpost_base::model::position::Position;
-use tailpost_base::status::SourceStatus;
+use tailpost_config as config;
+use tailpost_config::{Pipeline, ProcessEnvironment};
+use tailpost_core::batch::LogBatch;
+use tailpost_core::event::Change;
+use tailpost_core::position::Position;
+use tailpost_core::status::SourceStatus;
 use tailpost_sources::postgres::PostgresSource;
 use tailpost_sources::{
     BatchSender, CheckpointRequest, CheckpointResponder, LogChannel, PipelineIdentity, RecoveryAction,
@@ -68,7 +69,7 @@ fn begin(runtime: &Runtime, pipeline: &Pipeline) -> ProcessRun {
         confirmed,
         stop: stop.clone(),
         claim: StartPositionSource::Ask(question),
-        source_status: SourceStatus::new(tailpost_engine::supervisor::new_pipeline_status(pipeline)),
+        source_status: SourceStatus::new(tailpost_relay::supervisor::new_pipeline_status(pipeline)),
         diversion: None,
     };
     ProcessRun {

@@ -3,7 +3,7 @@
 use std::io::Write;
 use std::ops::Range;
 
-use tailpost_base::model::position::{Lsn, PostgresPosition};
+use tailpost_core::position::{Lsn, PostgresPosition};
 
 use crate::guarantees::resume::{BATCH, SMALL, half, killed_inside_a_large_transaction, open_gate, wait_held};
 use crate::support::kafka::Record;

@@ -1,10 +1,10 @@
 //! The rules that every checkpoint store follows, and the additional behaviour of the Kafka store.
 
 use rdkafka::producer::{BaseRecord, Producer};
-use tailpost_base::model::position::{Lsn, Position, PostgresPosition};
-use tailpost_io::stores::checkpoints::file::FileStore;
-use tailpost_io::stores::checkpoints::kafka::WrittenBy;
-use tailpost_io::stores::checkpoints::{
+use tailpost_core::position::{Lsn, Position, PostgresPosition};
+use tailpost_stores::checkpoints::file::FileStore;
+use tailpost_stores::checkpoints::kafka::WrittenBy;
+use tailpost_stores::checkpoints::{
     AnyCheckpointStore, CheckpointError, CheckpointOwner, CheckpointStore, KafkaStoreError,
 };
 use tempfile::TempDir;

@@ -7,10 +7,9 @@ use std::path::{Path, PathBuf};
 
 use mysql_async::Row;
 use serde_json::{Value, json};
-use tailpost_base::model::position::{Lsn, Position, PostgresPosition};
-use tailpost_io::stores::checkpoints::CheckpointOwner;
-use tailpost_io::stores::checkpoints::CheckpointStore;
-use tailpost_io::stores::checkpoints::file::FileStore;
+use tailpost_core::position::{Lsn, Position, PostgresPosition};
+use tailpost_stores::checkpoints::file::FileStore;
+use tailpost_stores::checkpoints::{CheckpointOwner, CheckpointStore};
 
 use crate::support::cli::{Ended, tailpost_reading};
 use crate::support::relay::Relay;

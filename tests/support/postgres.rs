@@ -1,7 +1,7 @@
 //! The application's side on PostgreSQL: connections, and messages in the log.
 
 use postgres::{Client, GenericClient, NoTls};
-use tailpost_base::model::position::Lsn;
+use tailpost_core::position::Lsn;
 
 /// Connects, or panics with the URL.
 pub fn connect(url: &str) -> Client {

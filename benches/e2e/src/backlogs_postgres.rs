@@ -9,10 +9,9 @@ use crate::event::Expected;
 use crate::kafka::PARTITIONS;
 use crate::pipeline::{Delivery, Pipeline};
 use crate::postgres::{self, Backlog, PUBLICATION, Postgres};
-use crate::producer;
 use crate::results::{Comparison, Results};
 use crate::settings::Settings;
-use crate::start;
+use crate::{producer, start};
 
 pub const EVENTS: u64 = 500_000;
 /// A larger backlog, so that start-up time matters less. An exactly-once start takes longer, because it fences other

@@ -13,8 +13,7 @@ use crate::mysql::Mysql;
 use crate::pipeline::Pipeline;
 use crate::postgres::{PUBLICATION, Postgres, Way};
 use crate::results::{Latency, LatencySide, Quantiles, Results};
-use crate::targets;
-use crate::{backlogs_mysql, backlogs_postgres, mysql, postgres};
+use crate::{backlogs_mysql, backlogs_postgres, mysql, postgres, targets};
 
 /// The new rows are younger than `after` for a whole round. With this `after`, the first clean-up comes after a second.
 const CLEANUP: &str = "cleanup: {after: 10s}";

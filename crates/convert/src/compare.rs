@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde_yaml::Value;
-use tailpost_base::config::check_yaml_bracket_depth;
-use tailpost_base::config::dsn::parse_unexpanded_settings;
+use tailpost_config::check_yaml_bracket_depth;
+use tailpost_config::dsn::parse_unexpanded_settings;
 
 /// Keys whose values can hold secrets.
 const SECRET: [&str; 3] = ["dsn", "client_conf", "schema_registry"];

@@ -6,8 +6,8 @@
 use std::collections::HashSet;
 use std::str::FromStr;
 
-use tailpost_base::config::lowercase_alphanumerics;
-use tailpost_base::config::pipeline::FieldForm;
+use tailpost_config::lowercase_alphanumerics;
+use tailpost_config::pipeline::FieldForm;
 use tailpost_processors::stored_header_values;
 use tailpost_sources::discovery::{FoundColumn, FoundTable, StoredType};
 

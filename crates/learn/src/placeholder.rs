@@ -1,6 +1,6 @@
 //! Writes and escapes the `${...}` placeholders of a pipeline file.
 
-use tailpost_base::config::pipeline::FieldForm;
+use tailpost_config::pipeline::FieldForm;
 use tailpost_convert::yaml::{YamlMapping, YamlNode};
 
 /// A text in which the reader of the file finds no placeholder.

@@ -3,10 +3,10 @@
 use std::collections::{BTreeSet, HashSet};
 use std::ops::Range;
 
-use tailpost_base::config::Pipeline;
-use tailpost_base::model::event::ChangeEvent;
-use tailpost_base::model::record::Record;
-use tailpost_engine::readers::comparison::sent_records::{
+use tailpost_config::Pipeline;
+use tailpost_core::event::ChangeEvent;
+use tailpost_core::record::Record;
+use tailpost_readers::comparison::sent_records::{
     KeyPlacement, RecordPair, build_records, has_own_id_header, pair_rows_with_records,
 };
 use tailpost_sinks::read_back::TopicSample;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use axum::http::StatusCode;
 use serde::{Deserialize, Serialize};
-use tailpost_base::status::{GiveUpRefusal, PipelineStatus, State};
+use tailpost_core::status::{GiveUpRefusal, PipelineStatus, State};
 use tokio::time::{Instant, timeout_at};
 
 /// How long to wait for a relay's answer. A running relay checks for requests at least once a second, and the CLI

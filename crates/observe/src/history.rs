@@ -4,8 +4,8 @@ use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use tailpost_base::model::histogram::Histogram;
-use tailpost_base::status::{PipelineStatus, StatusSnapshot};
+use tailpost_core::histogram::Histogram;
+use tailpost_core::status::{PipelineStatus, StatusSnapshot};
 use tokio::sync::watch;
 use tokio::time::{Instant, MissedTickBehavior};
 

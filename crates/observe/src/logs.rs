@@ -102,19 +102,19 @@ const MOVED: &[(&str, &str)] = &[
 /// The place of each layer that is outside the binary's crate. A log filter names a layer without its crate, as in
 /// `tailpost::relay`.
 const LAYERS: &[(&str, &str)] = &[
-    ("model", "tailpost_base::model"),
-    ("config", "tailpost_base::config"),
-    ("status", "tailpost_base::status"),
-    ("json", "tailpost_base::json"),
-    ("encoding", "tailpost_io::encoding"),
-    ("clients", "tailpost_io::clients"),
-    ("stores", "tailpost_io::stores"),
+    ("model", "tailpost_core"),
+    ("config", "tailpost_config"),
+    ("status", "tailpost_core::status"),
+    ("json", "tailpost_json"),
+    ("encoding", "tailpost_encoding"),
+    ("clients", "tailpost_clients"),
+    ("stores", "tailpost_stores"),
     ("sources", "tailpost_sources"),
     ("sinks", "tailpost_sinks"),
     ("processors", "tailpost_processors"),
-    ("relay", "tailpost_engine::relay"),
-    ("supervisor", "tailpost_engine::supervisor"),
-    ("readers", "tailpost_engine::readers"),
+    ("relay", "tailpost_relay::relay"),
+    ("supervisor", "tailpost_relay::supervisor"),
+    ("readers", "tailpost_readers"),
     ("convert", "tailpost_convert"),
     ("observe", "tailpost_observe"),
 ];
@@ -218,11 +218,7 @@ mod tests {
             ("warn, tailpost::sources=trace", "tailpost_sources::postgres", true),
             ("tailpost::source=trace", "tailpost_sources::mysql", true),
             ("tailpost::sources=trace", "tailpost_sinks::kafka", false),
-            (
-                "tailpost=trace,tailpost::stores=off",
-                "tailpost_io::stores::audit",
-                false,
-            ),
+            ("tailpost=trace,tailpost::stores=off", "tailpost_stores::audit", false),
             ("tailpost::cli=trace", "tailpost::cli::run", true),
         ] {
             let rewritten = name_crates(&add_renamed_module_directives(filter));

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use tailpost_base::status::PipelineStatus;
-use tailpost_base::status::group_view::GroupView;
+use tailpost_core::status::PipelineStatus;
+use tailpost_core::status::group_view::GroupView;
 use tokio::sync::{oneshot, watch};
 
 #[derive(Debug, Clone, Default)]

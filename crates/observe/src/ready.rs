@@ -5,9 +5,10 @@ use std::fmt;
 use std::str::FromStr;
 use std::time::Duration;
 
-use tailpost_base::config::syntax::quantity::{self, format_duration, parse_duration, parse_size};
-use tailpost_base::model::report::plural::count_of;
-use tailpost_base::status::{NotReady, PipelinePart, StatusSnapshot};
+use tailpost_config::syntax::quantity;
+use tailpost_config::syntax::quantity::{format_duration, parse_duration, parse_size};
+use tailpost_core::report::plural::count_of;
+use tailpost_core::status::{NotReady, PipelinePart, StatusSnapshot};
 
 /// The readiness limits from the command line.
 #[derive(Debug, Clone, Copy, PartialEq, Default)]
@@ -145,9 +146,9 @@ impl FromStr for MaxDeadLetters {
 mod tests {
     use std::sync::Arc;
 
-    use tailpost_base::model::dead_letter::DeadLetterReason;
-    use tailpost_base::model::progress::{SettledCounts, WatermarkProgress};
-    use tailpost_base::status::{PipelineStatus, SourceStatus};
+    use tailpost_core::dead_letter::DeadLetterReason;
+    use tailpost_core::progress::{SettledCounts, WatermarkProgress};
+    use tailpost_core::status::{PipelineStatus, SourceStatus};
 
     use super::*;
     use crate::report::Report;

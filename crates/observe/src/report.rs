@@ -7,12 +7,12 @@ use std::collections::BTreeMap;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use serde::{Deserialize, Serialize};
-use tailpost_base::model::position::Position;
-use tailpost_base::model::report::diagnosis::Diagnosis;
-use tailpost_base::model::report::plural::{agree, count_of};
-use tailpost_base::model::skip::SkipReason;
-use tailpost_base::status::group_view::GroupView;
-use tailpost_base::status::{
+use tailpost_core::position::Position;
+use tailpost_core::report::diagnosis::Diagnosis;
+use tailpost_core::report::plural::{agree, count_of};
+use tailpost_core::skip::SkipReason;
+use tailpost_core::status::group_view::GroupView;
+use tailpost_core::status::{
     BusyKey, KeptRows, NotReady, OldestEvent, PipelinePart, PipelineStatus, RestartWait, RetainedLog, SinkRetry,
     SinkSnapshot, State,
 };
@@ -515,9 +515,9 @@ pub(super) mod tests {
     use std::time::Duration;
 
     use serde_json::Value;
-    use tailpost_base::model::acks::Seq;
-    use tailpost_base::model::position::{LogCoordinates, Lsn, Position, PostgresPosition};
-    use tailpost_base::status::{DeadLetterCounts, FailedAttempts, OutboxSize, SourceStatus, WaitingEvent};
+    use tailpost_core::acks::Seq;
+    use tailpost_core::position::{LogCoordinates, Lsn, Position, PostgresPosition};
+    use tailpost_core::status::{DeadLetterCounts, FailedAttempts, OutboxSize, SourceStatus, WaitingEvent};
 
     use super::*;
 

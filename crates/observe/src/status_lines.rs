@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use jiff::Timestamp;
-use tailpost_base::model::report::plural::count_of;
-use tailpost_base::status::{DEV_WARNING, OldestEvent, PipelinePart, RetainedLog, State};
+use tailpost_core::report::plural::count_of;
+use tailpost_core::status::{DEV_WARNING, OldestEvent, PipelinePart, RetainedLog, State};
 
 use super::report::{BackfillReport, PipelineReport, SinkReport, SinkRetryReport};
 
@@ -418,7 +418,7 @@ mod tests {
     use std::sync::Arc;
     use std::time::UNIX_EPOCH;
 
-    use tailpost_base::status::{SinkRetry, SourceStatus};
+    use tailpost_core::status::{SinkRetry, SourceStatus};
 
     use super::*;
     use crate::ready::ReadinessLimits;

@@ -1,8 +1,8 @@
 //! The cells of a table with one line for each pipeline.
 
-use tailpost_base::model::report::diagnosis::Diagnosis;
-use tailpost_base::model::report::finding::FindingLevel;
-use tailpost_base::status::DEV_WARNING;
+use tailpost_core::report::diagnosis::Diagnosis;
+use tailpost_core::report::finding::FindingLevel;
+use tailpost_core::status::DEV_WARNING;
 
 use super::page::health::is_pipeline_stuck;
 use super::report::PipelineReport;

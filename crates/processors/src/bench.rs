@@ -1,7 +1,7 @@
 //! Single processor steps for `benches/micro`. Needs the feature `bench`, which is off in releases.
 
-use tailpost_base::config::syntax::template::Template;
-use tailpost_base::json;
+use tailpost_config::syntax::template::Template;
+use tailpost_json as json;
 
 use super::field::FieldText;
 use super::template::{CompiledTemplate, RenderOutcome};

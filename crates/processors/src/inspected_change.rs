@@ -1,7 +1,7 @@
 //! The input of the filter, mask and validate processors: changes of ordinary tables, and outbox events.
 
-use tailpost_base::config::syntax::pattern::OutboxPattern;
-use tailpost_base::model::event::{Change, ChangeEvent, LogMessage, Operation, RowChange, SelectedAs};
+use tailpost_config::syntax::pattern::OutboxPattern;
+use tailpost_core::event::{Change, ChangeEvent, LogMessage, Operation, RowChange, SelectedAs};
 
 use super::outbox::OutboxChange;
 

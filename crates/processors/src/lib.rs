@@ -28,14 +28,14 @@ mod validate;
 use std::collections::HashMap;
 use std::sync::{Arc, OnceLock};
 
-pub use dead_letter::{DeadLetterBuilder, DeadLetterError};
-pub use dead_letter::{RestoredEvent, is_malformed_outbox_library_row, restore_for_replay};
+pub use dead_letter::{
+    DeadLetterBuilder, DeadLetterError, RestoredEvent, is_malformed_outbox_library_row, restore_for_replay,
+};
 pub(crate) use encoding::RecordToEncode;
 pub use encoding::{EncodingFailure, EncodingStep, schema_fields_of_dead_letter, write_confluent_wire_format};
 use envelope::EnvelopeWriter;
-pub use error::{EventProblem, ProcessError};
+pub use error::{EventProblem, ProcessError, was_refused_after_masking, with_remedy_for_masked_event};
 pub(crate) use error::{MismatchRemedy, PartialRecord};
-pub use error::{was_refused_after_masking, with_remedy_for_masked_event};
 pub use field::format_as_uuid_or_hex;
 use filter::FilterProcessor;
 use mask::MaskProcessor;
@@ -45,13 +45,14 @@ pub use outbox::stored_header_values;
 pub use replay_filter::{DeadLetteredEvents, SharedEventId, WantedEventIds};
 use sink_settings::{SinkRecordSettings, SinkTarget, TopicNaming};
 use table::TableRecordBuilder;
-use tailpost_base::config::pipeline::{self, Pipeline};
-use tailpost_base::model::event::{Change, ChangeEvent, SelectedAs};
-use tailpost_base::model::position::UnprefixedIdOutbox;
-use tailpost_base::model::record::Record;
-use tailpost_base::model::skip::SkipReason;
-use tailpost_io::clients::schema_registry::{RegistryAndFormat, RegistryAnswer, SchemaRequest};
-use tailpost_io::stores::sequences::PipelineSequenceNumbers;
+use tailpost_clients::schema_registry::{RegistryAndFormat, RegistryAnswer, SchemaRequest};
+use tailpost_config::pipeline;
+use tailpost_config::pipeline::Pipeline;
+use tailpost_core::event::{Change, ChangeEvent, SelectedAs};
+use tailpost_core::position::UnprefixedIdOutbox;
+use tailpost_core::record::Record;
+use tailpost_core::skip::SkipReason;
+use tailpost_stores::sequences::PipelineSequenceNumbers;
 pub use unknown_columns::UnknownColumn;
 use validate::ValidateProcessor;
 

@@ -7,12 +7,12 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
-use tailpost_base::config::pipeline::{FieldTest, FilterCondition, FilterLiteral, KeptTables, MatchMode};
-use tailpost_base::config::{FilterConfig, OutboxConfig, Pipeline, ProcessorConfig};
-use tailpost_base::model::event::{Change, ChangeEvent};
-use tailpost_base::model::position::RowIdentity;
-use tailpost_base::model::record::Record;
-use tailpost_base::model::skip::SkipReason;
+use tailpost_config::pipeline::{FieldTest, FilterCondition, FilterLiteral, KeptTables, MatchMode};
+use tailpost_config::{FilterConfig, OutboxConfig, Pipeline, ProcessorConfig};
+use tailpost_core::event::{Change, ChangeEvent};
+use tailpost_core::position::RowIdentity;
+use tailpost_core::record::Record;
+use tailpost_core::skip::SkipReason;
 
 use super::filter::FilterProcessor;
 use super::{EventProblem, ProcessError, ProcessOutcome, ProcessorChain};

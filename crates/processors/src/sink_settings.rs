@@ -2,10 +2,10 @@
 
 use std::sync::{Arc, OnceLock};
 
-use tailpost_base::config::pipeline::{self, Pipeline};
-use tailpost_base::config::syntax::template::Template;
-use tailpost_base::config::{QueueTarget, SinkPayloadSource};
-use tailpost_base::model::position::UnprefixedIdOutbox;
+use tailpost_config::pipeline::Pipeline;
+use tailpost_config::syntax::template::Template;
+use tailpost_config::{QueueTarget, SinkPayloadSource, pipeline};
+use tailpost_core::position::UnprefixedIdOutbox;
 
 use super::outbox::EventIdNamespaces;
 

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeSet, HashMap};
 
-use tailpost_base::model::row::Table;
+use tailpost_core::row::Table;
 
 use super::field::{FieldRegistry, FieldSlot};
 

@@ -1,6 +1,6 @@
 //! Decides what happens to an event that the source could read only in part.
 
-use tailpost_base::model::event::{ChangeEvent, SelectedAs, UnreadableReason};
+use tailpost_core::event::{ChangeEvent, SelectedAs, UnreadableReason};
 
 use super::{AnyProcessor, EventProblem, ProcessError, ProcessEvent, ProcessOutcome, ProcessorChain, StepOutcome};
 

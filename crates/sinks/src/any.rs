@@ -3,12 +3,13 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use tailpost_base::config::{self, Pipeline, QueueTarget};
-use tailpost_base::model::acks::{Acks, Seq};
-use tailpost_base::model::dead_letter::DeadLetter;
-use tailpost_base::model::record::outgoing::OutgoingRecord;
-use tailpost_base::status::PipelineStatus;
-use tailpost_io::stores::dead_letters::DeadLetterLocation;
+use tailpost_config as config;
+use tailpost_config::{Pipeline, QueueTarget};
+use tailpost_core::acks::{Acks, Seq};
+use tailpost_core::dead_letter::DeadLetter;
+use tailpost_core::record::outgoing::OutgoingRecord;
+use tailpost_core::status::PipelineStatus;
+use tailpost_stores::dead_letters::DeadLetterLocation;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 

@@ -6,18 +6,18 @@ use std::sync::Arc;
 use std::task::{Context, Waker};
 use std::time::Duration;
 
-use tailpost_base::model::acks::Seq;
-use tailpost_base::model::delivery::DeliveryError;
-use tailpost_base::model::position::Position;
-use tailpost_base::model::record::Record;
-use tailpost_base::model::record::outgoing::OutgoingRecord;
+use tailpost_core::acks::Seq;
+use tailpost_core::delivery::DeliveryError;
+use tailpost_core::position::Position;
+use tailpost_core::record::Record;
+use tailpost_core::record::outgoing::OutgoingRecord;
 use tokio::time::Instant;
 
 use super::SinkError;
 
 /// Delivers records to a target. Only `send` and `close` must be written.
 ///
-/// The sink reports everything that it took exactly once to its [`Acks`](tailpost_base::model::acks::Acks):
+/// The sink reports everything that it took exactly once to its [`Acks`](tailpost_core::acks::Acks):
 /// - *acknowledged*: the target has it durably. A missing report never counts as an acknowledgement.
 /// - *refused*: the target will never accept this one record. Later records with the same ordering key wait for
 ///   [`Sink::release_refused_record`], and all others continue.
@@ -94,7 +94,7 @@ pub trait ExactlyOnce: Send {
 
     /// Starts to commit the records taken since the last commit, together with the position after them. The relay sends
     /// nothing until [`Sink::ready`] returns. The sink acknowledges `seq` like a record, and reports the commit through
-    /// [`Acks::report_committed_through`](tailpost_base::model::acks::Acks::report_committed_through).
+    /// [`Acks::report_committed_through`](tailpost_core::acks::Acks::report_committed_through).
     fn commit(&mut self, seq: Seq, position: &Position);
 }
 

@@ -3,14 +3,14 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use tailpost_base::config::SharedStorage;
-use tailpost_base::model::dead_letter::DeadLetter;
-use tailpost_base::model::delivery::DeliveryError;
-use tailpost_base::model::report::error_text::error_chain;
-use tailpost_io::stores::dead_letters::{
+use tailpost_config::SharedStorage;
+use tailpost_core::dead_letter::DeadLetter;
+use tailpost_core::delivery::DeliveryError;
+use tailpost_core::report::error_text::error_chain;
+use tailpost_stores::dead_letters::{
     DeadLetterLocation, DeadLetterStore, DeadLetterStoreError, SharedDeadLetters, StoredDeadLetter,
 };
-use tailpost_io::stores::shared::DedicatedRuntime;
+use tailpost_stores::shared::DedicatedRuntime;
 
 use super::writer_thread::BlockingWriter;
 

@@ -14,9 +14,9 @@ use std::io::Write as _;
 use base64::display::Base64Display;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use tailpost_base::json::is_valid_json;
-use tailpost_base::model::record::encoded::RecordPart;
-use tailpost_base::model::record::{Header, Record};
+use tailpost_core::record::encoded::RecordPart;
+use tailpost_core::record::{Header, Record};
+use tailpost_json::is_valid_json;
 
 /// Whether the bytes are exactly one valid JSON document.
 pub(super) fn is_json(bytes: &[u8]) -> bool {

@@ -16,17 +16,19 @@ mod writer_thread;
 use std::collections::BTreeMap;
 
 pub use any::{AnySink, SinkFactory};
-pub use contract::{ExactlyOnce, FenceFuture, ReturnReason, ReturnedRecord, Sink};
-pub use contract::{poll_reports_once, send_as_plain_record};
+pub use contract::{
+    ExactlyOnce, FenceFuture, ReturnReason, ReturnedRecord, Sink, poll_reports_once, send_as_plain_record,
+};
 use futures_util::future::BoxFuture;
 pub use kafka::KafkaSinkError;
 pub(crate) use lines::OpenOutputFileError;
-use tailpost_base::config::{self, Pipeline};
-use tailpost_base::model::delivery::{DeliveryError, DeliveryErrorKind};
-use tailpost_base::model::record::Record;
-use tailpost_base::model::report::finding::Finding;
-pub(crate) use tailpost_io::clients::http::HttpClientError;
-use tailpost_io::stores::dead_letters::DeadLetterStoreError;
+pub(crate) use tailpost_clients::http::HttpClientError;
+use tailpost_config as config;
+use tailpost_config::Pipeline;
+use tailpost_core::delivery::{DeliveryError, DeliveryErrorKind};
+use tailpost_core::record::Record;
+use tailpost_core::report::finding::Finding;
+use tailpost_stores::dead_letters::DeadLetterStoreError;
 
 /// The memory that a record in flight takes beside its own bytes, mostly in the queue of the sink's client.
 pub const RECORD_OVERHEAD: u64 = 700;

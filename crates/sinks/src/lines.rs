@@ -4,12 +4,12 @@ use std::fs::{File, Metadata, OpenOptions, TryLockError};
 use std::io::{self, ErrorKind, Write};
 use std::path::{Path, PathBuf};
 
-use tailpost_base::config;
-use tailpost_base::model::delivery::{DeliveryError, DeliveryErrorKind};
-use tailpost_base::model::record::Record;
-use tailpost_base::model::report::finding::Finding;
-use tailpost_io::stores::disk::{PathRequirement, RequiredWritablePath};
-use tailpost_io::stores::line_end::complete_lines_len;
+use tailpost_config as config;
+use tailpost_core::delivery::{DeliveryError, DeliveryErrorKind};
+use tailpost_core::record::Record;
+use tailpost_core::report::finding::Finding;
+use tailpost_stores::disk::{PathRequirement, RequiredWritablePath};
+use tailpost_stores::line_end::complete_lines_len;
 use tokio_util::sync::CancellationToken;
 
 use super::json_line;

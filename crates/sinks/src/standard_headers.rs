@@ -6,7 +6,7 @@ use std::borrow::Cow;
 
 use bytes::Bytes;
 use percent_encoding::{AsciiSet, CONTROLS, percent_encode};
-use tailpost_base::model::record::Header;
+use tailpost_core::record::Header;
 
 /// The bytes that CloudEvents' bindings for HTTP and NATS encode in an attribute, beside those that are not ASCII.
 pub(crate) const ENCODED_IN_ATTRIBUTE: &AsciiSet = &CONTROLS.add(b' ').add(b'"').add(b'%');

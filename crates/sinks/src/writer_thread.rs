@@ -7,12 +7,12 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
-use tailpost_base::model::acks::{Acks, Seq};
-use tailpost_base::model::delivery::{DeliveryError, DeliveryErrorKind};
-use tailpost_base::model::record::Record;
-use tailpost_base::model::record::outgoing::OutgoingRecord;
-use tailpost_base::status::{PipelineStatus, RequiredAccess};
-use tailpost_io::clients::backoff::Backoff;
+use tailpost_clients::backoff::Backoff;
+use tailpost_core::acks::{Acks, Seq};
+use tailpost_core::delivery::{DeliveryError, DeliveryErrorKind};
+use tailpost_core::record::Record;
+use tailpost_core::record::outgoing::OutgoingRecord;
+use tailpost_core::status::{PipelineStatus, RequiredAccess};
 
 use super::{ReturnedRecord, Sink, SinkError};
 

@@ -3,11 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tailpost_base::config::OutboxFields;
-use tailpost_base::model::batch::LogBatch;
-use tailpost_base::model::position::{HighestKeys, Horizon, Position};
-use tailpost_base::model::skip::SkipReason;
-use tailpost_base::status::{PipelineStatus, SourceEvidence};
+use tailpost_config::OutboxFields;
+use tailpost_core::batch::LogBatch;
+use tailpost_core::position::{HighestKeys, Horizon, Position};
+use tailpost_core::skip::SkipReason;
+use tailpost_core::status::{PipelineStatus, SourceEvidence};
 use tokio::sync::mpsc;
 
 use super::checkpoint_echo::CheckpointEchoFilter;

@@ -3,8 +3,8 @@
 //! Each save advances the log, and the source would report the new position, which would be saved again. So a position
 //! without new events is reported only after the log has grown by much more than a save.
 
-use tailpost_base::model::batch::LogBatch;
-use tailpost_base::model::position::Position;
+use tailpost_core::batch::LogBatch;
+use tailpost_core::position::Position;
 
 /// The most log that an idle pipeline leaves unconfirmed.
 const STEP_BYTES: u64 = 1 << 20;

@@ -7,8 +7,8 @@ use std::collections::{BTreeMap, HashMap};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use tailpost_base::model::event::Change;
-use tailpost_base::model::position::Lsn;
+use tailpost_core::event::Change;
+use tailpost_core::position::Lsn;
 
 /// An older row is sent twice.
 const MAX_REMEMBERED_ROWS: usize = 100_000;

@@ -7,9 +7,9 @@ use std::collections::HashSet;
 use std::ops::RangeInclusive;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use tailpost_base::model::batch::LogBatch;
-use tailpost_base::model::position::{HighestKeys, Horizon, Horizons, LogCoordinates, Position};
-use tailpost_base::model::skip::SkipCounts;
+use tailpost_core::batch::LogBatch;
+use tailpost_core::position::{HighestKeys, Horizon, Horizons, LogCoordinates, Position};
+use tailpost_core::skip::SkipCounts;
 
 /// A report's time lies up to two seconds back, so only the second report after a row is certainly later than that row.
 const REPORTS_AFTER_ROWS: u8 = 2;
@@ -188,7 +188,7 @@ fn note_rows_of_log(horizons: &mut Horizons, rows: &ObservedRows, place: LogCoor
 
 #[cfg(test)]
 mod tests {
-    use tailpost_base::model::position::{Lsn, PostgresPosition};
+    use tailpost_core::position::{Lsn, PostgresPosition};
 
     use super::*;
 

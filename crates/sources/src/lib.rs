@@ -1,7 +1,7 @@
 //! Sources. Each source reads one database's log and sends the events to the relay, in log order.
 //!
 //! A source owns its connection and keeps answering the server even while the relay is blocked. It sends
-//! [`LogBatch`](tailpost_base::model::batch::LogBatch)es. It gets back only the saved position, which it may then confirm to the server.
+//! [`LogBatch`](tailpost_core::batch::LogBatch)es. It gets back only the saved position, which it may then confirm to the server.
 //!
 //! `contract/mod.rs` lists all that a source must do.
 
@@ -46,14 +46,13 @@ pub(crate) use contract::{InsertIdentifier, LockWatch, RowSampler, Rows, Snapsho
 pub(crate) use error::TableError;
 pub use error::{DatabaseError, Fault, RecoveryAction, SourceError};
 pub(crate) use ownership::OwnershipError;
-pub use ownership::PositionOrMarks;
-pub use ownership::{GivenFlag, PipelineIdentity};
+pub use ownership::{GivenFlag, PipelineIdentity, PositionOrMarks};
 pub use read_ahead::ReadAhead;
 pub use sql::{SqlDialect, TimeRange};
 pub use table_coverage::TableCoverageReport;
-use tailpost_base::model::position::{HighestKeys, Position};
-use tailpost_base::status::SourceStatus;
-pub(crate) use tailpost_io::clients::hosting::DatabaseHosting;
+pub(crate) use tailpost_clients::hosting::DatabaseHosting;
+use tailpost_core::position::{HighestKeys, Position};
+use tailpost_core::status::SourceStatus;
 use tokio::sync::{Notify, watch};
 use tokio_util::sync::CancellationToken;
 

@@ -2,7 +2,7 @@
 //!
 //! The evidence arises deep in queries that the commands run too. So the status travels with the future, as a tracing span does.
 
-use tailpost_base::status::{SourceEvidence, SourceStatus};
+use tailpost_core::status::{SourceEvidence, SourceStatus};
 
 tokio::task_local! {
     static STATUS: SourceStatus;

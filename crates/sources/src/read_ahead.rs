@@ -7,8 +7,8 @@
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use tailpost_base::model::batch::LogBatch;
-use tailpost_base::model::event::ChangeEvent;
+use tailpost_core::batch::LogBatch;
+use tailpost_core::event::ChangeEvent;
 use tokio::time::Instant;
 
 /// The size of a read without a backlog, and the smallest size with one.

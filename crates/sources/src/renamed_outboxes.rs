@@ -8,9 +8,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use tailpost_base::model::position::ReaderIdentity;
-use tailpost_base::model::row::NameCase;
-use tailpost_base::model::scope::Scope;
+use tailpost_core::position::ReaderIdentity;
+use tailpost_core::row::NameCase;
+use tailpost_core::scope::Scope;
 
 use crate::PipelineIdentity;
 use crate::error::{Fault, WaysOut};

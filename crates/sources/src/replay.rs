@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, HashSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use tailpost_base::model::event::{Change, ChangeEvent};
-use tailpost_base::model::position::{FirstRun, Position, RowIdentity, SelectionHistory};
-use tailpost_base::model::row::Table;
-use tailpost_base::model::scope::{Scope, is_superset_pattern};
+use tailpost_core::event::{Change, ChangeEvent};
+use tailpost_core::position::{FirstRun, Position, RowIdentity, SelectionHistory};
+use tailpost_core::row::Table;
+use tailpost_core::scope::{Scope, is_superset_pattern};
 
 use super::cleanup::KeptRowSet;
 use crate::TimeRange;

@@ -3,13 +3,13 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use tailpost_base::config::OutboxFields;
-use tailpost_base::config::pipeline::find_column;
-use tailpost_base::model::batch::LogBatch;
-use tailpost_base::model::event::{ChangeEvent, SelectedAs};
-use tailpost_base::model::position::{EventPosition, FirstRun, ReaderIdentity};
-use tailpost_base::model::row::{ColumnKind, Row, Table};
-use tailpost_base::model::time::time_format::{EarliestTime, TimeFormat};
+use tailpost_config::OutboxFields;
+use tailpost_config::pipeline::find_column;
+use tailpost_core::batch::LogBatch;
+use tailpost_core::event::{ChangeEvent, SelectedAs};
+use tailpost_core::position::{EventPosition, FirstRun, ReaderIdentity};
+use tailpost_core::row::{ColumnKind, Row, Table};
+use tailpost_core::time::time_format::{EarliestTime, TimeFormat};
 
 use crate::horizons::ObservedRows;
 

@@ -2,12 +2,13 @@
 
 use std::collections::BTreeSet;
 
-use tailpost_base::config::pipeline::EventIdField;
-use tailpost_base::config::{self, NamePattern, OnUpdate, OutboxFields, PrefixPattern, StateTable};
-use tailpost_base::model::event::{Operation, SelectedAs};
-use tailpost_base::model::row::{ColumnKind, NameCase, Table};
-use tailpost_base::model::scope::Scope;
-use tailpost_base::model::skip::SkipReason;
+use tailpost_config as config;
+use tailpost_config::pipeline::EventIdField;
+use tailpost_config::{NamePattern, OnUpdate, OutboxFields, PrefixPattern, StateTable};
+use tailpost_core::event::{Operation, SelectedAs};
+use tailpost_core::row::{ColumnKind, NameCase, Table};
+use tailpost_core::scope::Scope;
+use tailpost_core::skip::SkipReason;
 
 #[derive(Debug, Clone)]
 pub(super) struct ChangeSelector {

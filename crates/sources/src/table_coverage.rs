@@ -7,10 +7,10 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use tailpost_base::config::{ColumnProblem, NamePattern, Severity};
-use tailpost_base::model::report::finding::Finding;
-use tailpost_base::model::row::NameCase;
-use tailpost_base::status::SourceStatus;
+use tailpost_config::{ColumnProblem, NamePattern, Severity};
+use tailpost_core::report::finding::Finding;
+use tailpost_core::row::NameCase;
+use tailpost_core::status::SourceStatus;
 use tokio::time::Instant;
 
 use crate::dev_catch_up::DevCatchUp;

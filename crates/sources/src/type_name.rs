@@ -1,7 +1,8 @@
 //! Reads a column's type as CREATE TABLE writes it, such as `timestamp(3) with time zone`.
 
-use tailpost_base::model::position::DatabaseKind::{self, Mariadb, Mysql, Postgres};
-use tailpost_base::model::row::{DeclaredType, SqlScalar};
+use tailpost_core::position::DatabaseKind;
+use tailpost_core::position::DatabaseKind::{Mariadb, Mysql, Postgres};
+use tailpost_core::row::{DeclaredType, SqlScalar};
 
 pub(super) struct SqlTypeName {
     /// In lower case, without arguments and attributes.

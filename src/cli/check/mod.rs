@@ -12,18 +12,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Args;
-use tailpost_base::config;
-use tailpost_base::model::event::UnreadableReason;
-use tailpost_base::model::report::error_text::error_chain;
-use tailpost_base::model::report::finding::{Finding, FindingLevel};
-use tailpost_io::clients::kafka;
-use tailpost_io::stores::marks::EarlierRunSearch;
-use tailpost_io::stores::{audit, checkpoints, dead_letters, delivered, sequences, shared};
+use tailpost_clients::kafka;
+use tailpost_config as config;
+use tailpost_core::event::UnreadableReason;
+use tailpost_core::report::error_text::error_chain;
+use tailpost_core::report::finding::{Finding, FindingLevel};
 use tailpost_observe::logs;
 use tailpost_observe::logs::LogFormat;
 use tailpost_processors::ProcessorChain;
 use tailpost_sources::database::{self, FirstStart};
 use tailpost_sources::{PipelineIdentity, PositionOrMarks};
+use tailpost_stores::marks::EarlierRunSearch;
+use tailpost_stores::{audit, checkpoints, dead_letters, delivered, sequences, shared};
 use tokio::time::timeout;
 
 use self::report::CheckReport;

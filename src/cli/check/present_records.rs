@@ -4,16 +4,16 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use tailpost_base::config::pipeline::KeyHash;
-use tailpost_base::config::{Pipeline, PrefixPattern, SinkConfig, Template};
-use tailpost_base::model::position::Position;
-use tailpost_base::model::record::Record;
-use tailpost_base::model::report::finding::Finding;
-use tailpost_base::model::report::plural::count_of;
-use tailpost_engine::readers::comparison::sent_records::{
+use tailpost_config::pipeline::KeyHash;
+use tailpost_config::{Pipeline, PrefixPattern, SinkConfig, Template};
+use tailpost_core::position::Position;
+use tailpost_core::record::Record;
+use tailpost_core::report::finding::Finding;
+use tailpost_core::report::plural::count_of;
+use tailpost_readers::comparison::sent_records::{
     BuiltRow, KeyPlacement, build_records, has_own_id_header, list_topics, pair_rows_with_records, read_newest_rows,
 };
-use tailpost_engine::readers::scan::{EventScan, ScanOutcome};
+use tailpost_readers::scan::{EventScan, ScanOutcome};
 use tailpost_sinks::read_back::{TopicSample, TopicSampler};
 
 const PARTITIONS: &str = "partitions";

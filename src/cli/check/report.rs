@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 
 use serde::Serialize;
 use serde_json::value::RawValue;
-use tailpost_base::config::LoadedPipeline;
-use tailpost_base::model::record::Record;
-use tailpost_base::model::record::encoded::RecordPart;
-use tailpost_base::model::report::diagnosis::Diagnosis;
-use tailpost_base::model::report::finding::{Finding, FindingLevel};
-use tailpost_base::model::report::plural::count_of;
+use tailpost_config::LoadedPipeline;
+use tailpost_core::record::Record;
+use tailpost_core::record::encoded::RecordPart;
+use tailpost_core::report::diagnosis::Diagnosis;
+use tailpost_core::report::finding::{Finding, FindingLevel};
+use tailpost_core::report::plural::count_of;
 use tailpost_sinks::json_line;
 
 use super::row_dry_run::ExampleRecord;

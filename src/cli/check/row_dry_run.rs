@@ -2,18 +2,18 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use tailpost_base::config::pipeline::KeyRule;
-use tailpost_base::config::syntax::template::column_of_path;
-use tailpost_base::config::{ErrorPolicy, Pipeline, ProcessorConfig, SinkConfig, SinkPayloadSource};
-use tailpost_base::model::event::{ChangeEvent, SelectedAs};
-use tailpost_base::model::record::Record;
-use tailpost_base::model::report::error_text::error_chain;
-use tailpost_base::model::report::finding::Finding;
-use tailpost_base::model::report::plural::count_of;
-use tailpost_base::model::row::{ColumnKind, Table};
-use tailpost_engine::readers::schemas::{ProcessedEvent, process_to_end};
-use tailpost_io::clients::schema_registry::{RegistryError, SchemaRequest};
+use tailpost_clients::schema_registry::{RegistryError, SchemaRequest};
+use tailpost_config::pipeline::KeyRule;
+use tailpost_config::syntax::template::column_of_path;
+use tailpost_config::{ErrorPolicy, Pipeline, ProcessorConfig, SinkConfig, SinkPayloadSource};
+use tailpost_core::event::{ChangeEvent, SelectedAs};
+use tailpost_core::record::Record;
+use tailpost_core::report::error_text::error_chain;
+use tailpost_core::report::finding::Finding;
+use tailpost_core::report::plural::count_of;
+use tailpost_core::row::{ColumnKind, Table};
 use tailpost_processors::{ProcessError, ProcessorChain};
+use tailpost_readers::schemas::{ProcessedEvent, process_to_end};
 use tailpost_sources::backfill::sample::{RowChoice, SampledRows, TableSample, WantedRows};
 use tailpost_sources::database::{self, RowSampler};
 

@@ -3,15 +3,15 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use tailpost_base::config::pipeline::{
-    EncodingConfig, OnMissingSchema, SchemaChoice, SchemaRegistration, SchemaStorage, SchemasConfig,
-};
-use tailpost_base::config::syntax::schema_version::SchemaVersion;
-use tailpost_base::config::{Pipeline, ProcessorConfig, SchemaFormat};
-use tailpost_base::model::report::finding::{Finding, FindingLevel};
-use tailpost_io::clients::schema_registry::{
+use tailpost_clients::schema_registry::{
     RegistryAnswer, RegistryClient, RegistryError, SchemaPurpose, SchemaQuery, SchemaRequest, SchemaSelector,
 };
+use tailpost_config::pipeline::{
+    EncodingConfig, OnMissingSchema, SchemaChoice, SchemaRegistration, SchemaStorage, SchemasConfig,
+};
+use tailpost_config::syntax::schema_version::SchemaVersion;
+use tailpost_config::{Pipeline, ProcessorConfig, SchemaFormat};
+use tailpost_core::report::finding::{Finding, FindingLevel};
 use tailpost_processors::ProcessorChain;
 
 /// A schema whose subject depends on no event.

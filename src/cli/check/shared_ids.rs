@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use tailpost_base::config::Pipeline;
-use tailpost_base::model::event::ChangeEvent;
-use tailpost_base::model::record::Record;
-use tailpost_base::model::report::finding::Finding;
+use tailpost_config::Pipeline;
+use tailpost_core::event::ChangeEvent;
+use tailpost_core::record::Record;
+use tailpost_core::report::finding::Finding;
 use tailpost_processors::ProcessorChain;
 
 /// An outbox whose ids come from a counter, as one sink sees it.

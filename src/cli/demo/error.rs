@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use rdkafka::error::KafkaError;
-use tailpost_io::stores::checkpoints::file::FileStoreError;
+use tailpost_stores::checkpoints::file::FileStoreError;
 
 use super::database::RequiredServerPrograms;
 

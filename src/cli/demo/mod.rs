@@ -22,7 +22,7 @@ use database::DemoDatabase;
 use error::DemoError;
 use printer::DemoPrinter;
 use steps::DemoResources;
-use tailpost_base::model::report::error_text::error_chain;
+use tailpost_core::report::error_text::error_chain;
 use tokio::signal::unix::{SignalKind, signal};
 
 #[derive(Debug, Args)]

@@ -1,13 +1,12 @@
 //! Runs the demo's relay as a user would: `tailpost run` in a separate process.
 
-use std::env;
-use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
+use std::{env, fs};
 
-use tailpost_base::model::position::Position;
-use tailpost_io::stores::checkpoints::file::FileStore;
+use tailpost_core::position::Position;
+use tailpost_stores::checkpoints::file::FileStore;
 
 use super::database::{DemoConnection, DemoScript};
 use super::error::DemoError;

@@ -3,12 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tailpost_base::config::Pipeline;
-use tailpost_base::model::record::Record;
-use tailpost_base::status::PipelineStatus;
-use tailpost_engine::readers::schemas::encode_to_end;
-use tailpost_io::clients::schema_registry::{SchemaFetcher, SchemaRequest};
+use tailpost_clients::schema_registry::{SchemaFetcher, SchemaRequest};
+use tailpost_config::Pipeline;
+use tailpost_core::record::Record;
+use tailpost_core::status::PipelineStatus;
 use tailpost_processors::EncodingStep;
+use tailpost_readers::schemas::encode_to_end;
 
 use super::rebuild::{RebuildOutcome, fetch_schema};
 
@@ -27,7 +27,7 @@ impl ReplayEncoder {
         Self {
             step: EncodingStep::new(&pipeline.sink),
             lookups: SchemaFetcher::without_refresher(),
-            status: tailpost_engine::supervisor::new_pipeline_status(pipeline),
+            status: tailpost_relay::supervisor::new_pipeline_status(pipeline),
             patience,
         }
     }

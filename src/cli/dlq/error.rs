@@ -4,11 +4,11 @@ use std::io;
 use std::time::Duration;
 
 use rdkafka::error::KafkaError;
-use tailpost_base::model::report::plural::{agree, count_of};
-use tailpost_io::clients::otlp::OtlpError;
-use tailpost_io::stores::dead_letters::DeadLetterId;
-use tailpost_io::stores::dead_letters::access::DeadLetterAccessError;
+use tailpost_clients::otlp::OtlpError;
+use tailpost_core::report::plural::{agree, count_of};
 use tailpost_sinks::SinkError;
+use tailpost_stores::dead_letters::DeadLetterId;
+use tailpost_stores::dead_letters::access::DeadLetterAccessError;
 
 #[derive(Debug, thiserror::Error)]
 pub(super) enum DlqError {

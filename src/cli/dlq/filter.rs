@@ -3,8 +3,8 @@
 use std::time::SystemTime;
 
 use clap::{Args, ValueEnum};
-use tailpost_base::model::time::calendar::format_rfc3339_millis;
-use tailpost_io::stores::dead_letters::{ListedDeadLetter, StoredDeadLetter};
+use tailpost_core::time::calendar::format_rfc3339_millis;
+use tailpost_stores::dead_letters::{ListedDeadLetter, StoredDeadLetter};
 
 use crate::cli::shared::option_values::parse_time_argument;
 
@@ -106,7 +106,7 @@ impl DlqFilterArguments {
 mod tests {
     use std::time::{Duration, UNIX_EPOCH};
 
-    use tailpost_io::stores::dead_letters::{DeadLetterId, LastReplay};
+    use tailpost_stores::dead_letters::{DeadLetterId, LastReplay};
 
     use super::*;
 

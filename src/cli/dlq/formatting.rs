@@ -7,7 +7,7 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use serde::{Serialize, Serializer as _};
 use serde_json::{Map, Value, json};
-use tailpost_io::stores::dead_letters::{ListedDeadLetter, StoredDeadLetter};
+use tailpost_stores::dead_letters::{ListedDeadLetter, StoredDeadLetter};
 
 use super::error::DlqError;
 use crate::cli::shared::output::escape_control_chars;
@@ -301,8 +301,8 @@ fn insert_as_text_or_base64(object: &mut Map<String, Value>, name: &str, bytes: 
 mod tests {
     use std::sync::Arc;
 
-    use tailpost_base::model::record::Header;
-    use tailpost_io::stores::dead_letters::{DeadLetterId, LastReplay};
+    use tailpost_core::record::Header;
+    use tailpost_stores::dead_letters::{DeadLetterId, LastReplay};
 
     use super::*;
 

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use tailpost_base::config::Pipeline;
-use tailpost_io::stores::dead_letters::access::OpenedDeadLetterStore;
-use tailpost_io::stores::dead_letters::{DeadLetterId, ListedDeadLetter, StoredDeadLetter};
+use tailpost_config::Pipeline;
+use tailpost_stores::dead_letters::access::OpenedDeadLetterStore;
+use tailpost_stores::dead_letters::{DeadLetterId, ListedDeadLetter, StoredDeadLetter};
 
 use super::DlqStoreArguments;
 use super::error::DlqError;

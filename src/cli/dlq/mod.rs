@@ -24,12 +24,12 @@ use filter::DlqFilterArguments;
 use letter_store::{LetterContent, OpenedDeadLetters};
 use purge::PurgeArguments;
 use replay::DlqReplayArguments;
-use tailpost_base::config::Pipeline;
-use tailpost_base::model::report::error_text::error_chain;
-use tailpost_io::stores::dead_letters::{DeadLetterId, given_up};
-use tailpost_io::stores::state_files::StateFileKind;
+use tailpost_config::Pipeline;
+use tailpost_core::report::error_text::error_chain;
 use tailpost_observe::logs;
 use tailpost_observe::logs::LogFormat;
+use tailpost_stores::dead_letters::{DeadLetterId, given_up};
+use tailpost_stores::state_files::StateFileKind;
 
 use super::shared::pipeline_choice::OnePipelineArguments;
 

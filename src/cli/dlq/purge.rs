@@ -6,12 +6,12 @@ use std::sync::Arc;
 
 use clap::Args;
 use serde_json::json;
-use tailpost_base::config::KafkaConfig;
-use tailpost_base::model::report::plural::count_of;
-use tailpost_base::model::time::calendar::format_rfc3339_millis;
-use tailpost_io::clients::kafka::admin::KafkaAdmin;
-use tailpost_io::stores::dead_letters::access::OpenedDeadLetterStore;
-use tailpost_io::stores::dead_letters::{DeadLetterId, ListedDeadLetter, StoredDeadLetter};
+use tailpost_clients::kafka::admin::KafkaAdmin;
+use tailpost_config::KafkaConfig;
+use tailpost_core::report::plural::count_of;
+use tailpost_core::time::calendar::format_rfc3339_millis;
+use tailpost_stores::dead_letters::access::OpenedDeadLetterStore;
+use tailpost_stores::dead_letters::{DeadLetterId, ListedDeadLetter, StoredDeadLetter};
 
 use super::error::DlqError;
 use super::filter::DlqFilterArguments;

@@ -6,17 +6,17 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tailpost_base::config::Pipeline;
-use tailpost_base::model::record::Record;
-use tailpost_base::model::report::error_text::error_chain;
-use tailpost_base::status::PipelineStatus;
-use tailpost_engine::readers::schemas::{ProcessedEvent, process_to_end};
-use tailpost_io::clients::schema_registry::{RegistryAnswer, SchemaFetcher, SchemaRequest};
-use tailpost_io::stores::dead_letters::StoredDeadLetter;
+use tailpost_clients::schema_registry::{RegistryAnswer, SchemaFetcher, SchemaRequest};
+use tailpost_config::Pipeline;
+use tailpost_core::record::Record;
+use tailpost_core::report::error_text::error_chain;
+use tailpost_core::status::PipelineStatus;
 use tailpost_processors::{
     ProcessorChain, RestoredEvent, is_malformed_outbox_library_row, restore_for_replay, schema_fields_of_dead_letter,
 };
+use tailpost_readers::schemas::{ProcessedEvent, process_to_end};
 use tailpost_sources::layouts;
+use tailpost_stores::dead_letters::StoredDeadLetter;
 
 /// The command-line options that affect how the record is built.
 #[derive(Debug, Clone, Copy)]
@@ -82,7 +82,7 @@ pub(super) async fn rebuild_record(
     // them and has moved on.
     let mut chain = ProcessorChain::new(&pipeline).without_encoding_step();
     let mut lookups = SchemaFetcher::without_refresher();
-    let status = tailpost_engine::supervisor::new_pipeline_status(&pipeline);
+    let status = tailpost_relay::supervisor::new_pipeline_status(&pipeline);
     let committed_us = event.commit_time_us;
     let fetch = async |request: &SchemaRequest| {
         fetch_schema(request, committed_us, &mut lookups, &status, options.patience).await
@@ -139,7 +139,7 @@ pub(super) async fn fetch_schema(
 
 #[cfg(test)]
 mod tests {
-    use tailpost_base::model::dead_letter::dead_letter_headers as names;
+    use tailpost_core::dead_letter::dead_letter_headers as names;
 
     use super::super::replay::tests::letter;
     use super::*;

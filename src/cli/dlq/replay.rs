@@ -11,25 +11,25 @@ use std::time::{Duration, SystemTime};
 use bytes::Bytes;
 use clap::Args;
 use serde_json::json;
-use tailpost_base::config::syntax::quantity::{DURATION, parse_duration};
-use tailpost_base::config::{DispatchOutputConfig, Pipeline, SchemaRegistration, SinkConfig};
-use tailpost_base::model::dead_letter::dead_letter_headers;
-use tailpost_base::model::receipt::{RowDigest, SchemaStamps};
-use tailpost_base::model::record::{Header, OrderingKey, REPLAYED_AT, Record};
-use tailpost_base::model::time::calendar::format_rfc3339_millis;
-use tailpost_base::status::trace::span::ParentSpan;
-use tailpost_engine::readers::replay::newer_records::{
+use tailpost_config::syntax::quantity::{DURATION, parse_duration};
+use tailpost_config::{DispatchOutputConfig, Pipeline, SchemaRegistration, SinkConfig};
+use tailpost_core::dead_letter::dead_letter_headers;
+use tailpost_core::receipt::{RowDigest, SchemaStamps};
+use tailpost_core::record::{Header, OrderingKey, REPLAYED_AT, Record};
+use tailpost_core::status::trace::span::ParentSpan;
+use tailpost_core::time::calendar::format_rfc3339_millis;
+use tailpost_processors::with_remedy_for_masked_event;
+use tailpost_readers::replay::newer_records::{
     MAY_ERASE_NEWER_RECORD, NewerRecordGuard, ReplayedTopics, warn_if_newer_records_may_be_erased,
 };
-use tailpost_io::stores::audit::{AuditEntry, AuditOutcome, DispatchLog};
-use tailpost_io::stores::dead_letters::access::OpenedDeadLetterStore;
-use tailpost_io::stores::dead_letters::given_up::uses_given_up_events_store;
-use tailpost_io::stores::dead_letters::{
-    DeadLetterId, ListedDeadLetter, PUBLISHED, StoredDeadLetter, replay_marker_record,
-};
-use tailpost_processors::with_remedy_for_masked_event;
 use tailpost_sinks::read_back::NewerIf;
 use tailpost_sources::cleanup::{ReplayedRowsFile, ReplayedSink};
+use tailpost_stores::audit::{AuditEntry, AuditOutcome, DispatchLog};
+use tailpost_stores::dead_letters::access::OpenedDeadLetterStore;
+use tailpost_stores::dead_letters::given_up::uses_given_up_events_store;
+use tailpost_stores::dead_letters::{
+    DeadLetterId, ListedDeadLetter, PUBLISHED, StoredDeadLetter, replay_marker_record,
+};
 use tokio::time::{Interval, MissedTickBehavior, interval};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
@@ -507,10 +507,7 @@ impl<'a, 'p> DeadLetterReplayer<'a, 'p> {
         stamps.add_schemas_of(record);
         let file = ReplayedRowsFile::new(self.arguments.target.chosen.state_dir(), pipeline);
         if let Err(error) = file.add_rows(&sink, [RowDigest(row.to_owned())], [stamps.0.as_slice()]) {
-            complain!(
-                "warning: {}",
-                tailpost_base::model::report::error_text::error_chain(&error)
-            );
+            complain!("warning: {}", tailpost_core::report::error_text::error_chain(&error));
         }
     }
 
@@ -676,13 +673,13 @@ async fn store_replay_outcome(
             "Kafka did not answer within {} s",
             patience.as_secs()
         ))),
-        Err(error) => Err(unmarked(tailpost_base::model::report::error_text::error_chain(&error))),
+        Err(error) => Err(unmarked(tailpost_core::report::error_text::error_chain(&error))),
     }
 }
 
 #[cfg(test)]
 pub(super) mod tests {
-    use tailpost_base::model::dead_letter::dead_letter_headers as names;
+    use tailpost_core::dead_letter::dead_letter_headers as names;
 
     use super::*;
 

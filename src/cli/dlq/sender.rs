@@ -3,14 +3,14 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use tailpost_base::config::Pipeline;
-use tailpost_base::model::acks::Seq;
-use tailpost_base::model::delivery::DeliveryError;
-use tailpost_base::model::progress::{RecordOutcome, WatermarkProgress};
-use tailpost_base::model::record::Record;
-use tailpost_base::model::record::outgoing::OutgoingRecord;
-use tailpost_base::status::PipelineStatus;
-use tailpost_engine::relay::window::{InFlightWindow, WindowLimits};
+use tailpost_config::Pipeline;
+use tailpost_core::acks::Seq;
+use tailpost_core::delivery::DeliveryError;
+use tailpost_core::progress::{RecordOutcome, WatermarkProgress};
+use tailpost_core::record::Record;
+use tailpost_core::record::outgoing::OutgoingRecord;
+use tailpost_core::status::PipelineStatus;
+use tailpost_relay::relay::window::{InFlightWindow, WindowLimits};
 use tailpost_sinks::{AnySink, ReturnReason, ReturnedRecord, Sink, SinkError, SinkFactory, poll_reports_once};
 use tokio::time::timeout;
 
@@ -48,7 +48,7 @@ impl ReplaySender {
     pub(super) fn new(pipeline: &Pipeline, patience: Duration) -> Self {
         Self {
             parts: SinkFactory::for_replay(pipeline),
-            status: tailpost_engine::supervisor::new_pipeline_status(pipeline),
+            status: tailpost_relay::supervisor::new_pipeline_status(pipeline),
             patience,
             session: None,
         }

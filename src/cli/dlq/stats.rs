@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
 use serde::Serialize;
-use tailpost_io::stores::dead_letters::ListedDeadLetter;
+use tailpost_stores::dead_letters::ListedDeadLetter;
 
 use super::error::DlqError;
 

@@ -4,7 +4,7 @@ use std::io;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use tailpost_base::config::dsn::DsnError;
+use tailpost_config::dsn::DsnError;
 use tailpost_sources::SourceError;
 
 use crate::cli::shared::new_file::NewFileError;

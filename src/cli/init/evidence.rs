@@ -5,16 +5,16 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use jiff::Timestamp;
-use tailpost_base::config::{KafkaConfig, Pipeline};
-use tailpost_base::model::event::ChangeEvent;
-use tailpost_base::model::position::{EventPosition, RowIdentity};
-use tailpost_base::model::report::diagnosis::Diagnosis;
-use tailpost_base::model::report::error_text::error_chain;
-use tailpost_engine::readers::comparison::sent_records::{
-    MOST_ROW_BYTES, MOST_ROWS, build_records, list_topics, read_newest_rows, select_newest_rows,
-};
+use tailpost_config::{KafkaConfig, Pipeline};
+use tailpost_core::event::ChangeEvent;
+use tailpost_core::position::{EventPosition, RowIdentity};
+use tailpost_core::report::diagnosis::Diagnosis;
+use tailpost_core::report::error_text::error_chain;
 use tailpost_learn::sample::PollerSample;
 use tailpost_learn::waiting::Selection;
+use tailpost_readers::comparison::sent_records::{
+    MOST_ROW_BYTES, MOST_ROWS, build_records, list_topics, read_newest_rows, select_newest_rows,
+};
 use tailpost_sinks::read_back::TopicSampler;
 
 /// A poller seems to work if its newest record is younger than this.

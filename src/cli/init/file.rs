@@ -3,9 +3,10 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use tailpost_base::config::{self, OutboxTable, Pipeline, Severity};
-use tailpost_base::model::row::NameCase;
+use tailpost_config as config;
+use tailpost_config::{OutboxTable, Pipeline, Severity};
 use tailpost_convert::yaml::{YamlMapping, YamlNode};
+use tailpost_core::row::NameCase;
 use tailpost_learn::field::ColumnChoice;
 use tailpost_learn::placeholder::{format_placeholder, text_node_with_dollars_escaped};
 use tailpost_learn::records::{RecordSettings, UserChoices, learn_record_settings};

@@ -3,7 +3,7 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use tailpost_base::config::pipeline::FieldForm;
+use tailpost_config::pipeline::FieldForm;
 use tailpost_learn::field::{EventField, name_contains_any_part};
 use tailpost_processors::stored_header_values;
 use tailpost_sources::discovery::{FoundColumn, StoredType};

@@ -4,8 +4,8 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use serde_json::{Map, Value};
-use tailpost_base::config::lowercase_alphanumerics;
-use tailpost_base::config::pipeline::FieldForm;
+use tailpost_config::lowercase_alphanumerics;
+use tailpost_config::pipeline::FieldForm;
 use tailpost_learn::field::{ColumnChoice, EventField, matches_any_ignoring_affixes, name_contains_any_part};
 use tailpost_learn::remarks::quoted_list;
 use tailpost_sources::discovery::{FoundColumn, FoundTable, StoredType};

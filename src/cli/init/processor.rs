@@ -1,9 +1,9 @@
 //! Writes the keys of the outbox processor: for a new outbox, a library's table, or the application's own table.
 
-use tailpost_base::config::TableLayout;
-use tailpost_base::config::pipeline::FieldForm;
-use tailpost_base::model::row::Table;
+use tailpost_config::TableLayout;
+use tailpost_config::pipeline::FieldForm;
 use tailpost_convert::yaml::{YamlMapping, YamlNode};
+use tailpost_core::row::Table;
 use tailpost_learn::field::{ColumnChoice, EventField, matches_any_ignoring_affixes};
 use tailpost_learn::placeholder::{field_source_node, format_placeholder, text_node_with_dollars_escaped};
 use tailpost_learn::remarks::quoted_list;

@@ -5,7 +5,7 @@ use std::io::{self, Read};
 use std::path::Path;
 
 use serde_json::{Value, json};
-use tailpost_base::model::report::shell::quote_for_shell;
+use tailpost_core::report::shell::quote_for_shell;
 use tailpost_sources::discovery::{FirstStart, ServerSetup};
 
 use super::dialogue::{UserDialogue, blank_out_control_chars};

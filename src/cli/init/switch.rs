@@ -1,6 +1,6 @@
 //! Plans the switch from the application's own poller: which present rows the first start sends, and the steps for that.
 
-use tailpost_base::config::BackfillConfig;
+use tailpost_config::BackfillConfig;
 use tailpost_learn::remarks::quoted_list;
 use tailpost_learn::waiting::{
     ConditionSearch, ConditionSyntax, SentMarks, describe_counts, describe_rows, find_creation_time,

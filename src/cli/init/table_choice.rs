@@ -3,8 +3,8 @@
 use std::cmp::Reverse;
 
 use regex::{Captures, Regex};
-use tailpost_base::config::TableLayout;
-use tailpost_base::config::pipeline::column_names_match_loosely;
+use tailpost_config::TableLayout;
+use tailpost_config::pipeline::column_names_match_loosely;
 use tailpost_learn::field::{EventField, name_contains_any_part};
 use tailpost_learn::remarks::quoted_list;
 use tailpost_sources::discovery::{FoundTable, StoredType};

@@ -6,7 +6,7 @@
 use std::collections::HashSet;
 
 use bytes::Bytes;
-use tailpost_base::config::syntax::route::compile_anchored;
+use tailpost_config::syntax::route::compile_anchored;
 use tailpost_convert::yaml::{YamlMapping, YamlNode};
 use tailpost_learn::field::EventField;
 use tailpost_learn::placeholder::{format_placeholder, text_node_with_dollars_escaped};

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use jiff::Timestamp;
-use tailpost_base::config::pipeline::FieldForm;
-use tailpost_base::model::time::future::{SampledTimes, TimeColumnType, columns_with_future_times};
+use tailpost_config::pipeline::FieldForm;
+use tailpost_core::time::future::{SampledTimes, TimeColumnType, columns_with_future_times};
 use tailpost_learn::field::{EventField, matches_any_ignoring_affixes, name_contains_any_part};
 use tailpost_learn::remarks::quoted_list;
 use tailpost_processors::stored_header_values;

@@ -4,15 +4,13 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use tailpost_base::config::{CheckpointTopic, Pipeline};
-use tailpost_base::model::position::Position;
-use tailpost_base::model::report::error_text::error_chain;
-use tailpost_io::stores::checkpoints::file::FileStore;
-use tailpost_io::stores::checkpoints::kafka::WrittenBy;
-use tailpost_io::stores::checkpoints::{
-    CheckpointError, CheckpointLocation, CheckpointOwner, CheckpointStore, Document,
-};
-use tailpost_io::stores::state_files::StateFileKind;
+use tailpost_config::{CheckpointTopic, Pipeline};
+use tailpost_core::position::Position;
+use tailpost_core::report::error_text::error_chain;
+use tailpost_stores::checkpoints::file::FileStore;
+use tailpost_stores::checkpoints::kafka::WrittenBy;
+use tailpost_stores::checkpoints::{CheckpointError, CheckpointLocation, CheckpointOwner, CheckpointStore, Document};
+use tailpost_stores::state_files::StateFileKind;
 
 use super::error::PositionError;
 use super::{CheckpointArguments, StoreKind};

@@ -11,8 +11,8 @@ use std::collections::BTreeMap;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use serde::Deserialize;
 use serde_json::Value;
-use tailpost_base::config::{GtidStart, MysqlStart};
-use tailpost_base::model::position::ClusterTime;
+use tailpost_config::{GtidStart, MysqlStart};
+use tailpost_core::position::ClusterTime;
 use tailpost_sources::database::GivenPosition;
 use thiserror::Error;
 

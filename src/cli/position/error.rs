@@ -2,8 +2,8 @@
 
 use std::io;
 
-use tailpost_io::stores::checkpoints::{CheckpointError, DocumentError};
 use tailpost_sources::database::GivenPositionError;
+use tailpost_stores::checkpoints::{CheckpointError, DocumentError};
 
 #[derive(Debug, thiserror::Error)]
 pub(super) enum PositionError {

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use clap::Args;
-use tailpost_base::config::{GtidStart, MysqlStart};
-use tailpost_base::model::position::{BackfillPosition, ClusterTime, Horizons, Lsn, Position};
+use tailpost_config::{GtidStart, MysqlStart};
+use tailpost_core::position::{BackfillPosition, ClusterTime, Horizons, Lsn, Position};
 use tailpost_sources::database::{self, GivenPosition};
 
 use super::checkpoint_store::{CheckpointChange, PipelineCheckpoint, SavedCheckpoint};

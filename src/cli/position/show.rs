@@ -1,10 +1,10 @@
 //! `tailpost position show`: prints a pipeline's saved position as text or JSON.
 
 use serde_json::json;
-use tailpost_base::model::position::Position;
-use tailpost_base::model::report::plural::{agree, count_of};
-use tailpost_io::stores::checkpoints::CheckpointLocation;
+use tailpost_core::position::Position;
+use tailpost_core::report::plural::{agree, count_of};
 use tailpost_sources::database;
+use tailpost_stores::checkpoints::CheckpointLocation;
 
 use super::checkpoint_store::PipelineCheckpoint;
 use super::error::PositionError;

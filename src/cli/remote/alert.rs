@@ -8,11 +8,12 @@ use clap::{Args, Subcommand};
 use reqwest::Url;
 use secrecy::{ExposeSecret, SecretString};
 use serde_json::json;
-use tailpost_base::config::alerts::limits::{AlertLimit, AlertOverrides};
-use tailpost_base::config::syntax::quantity::{self, parse_duration, parse_size};
-use tailpost_base::config::syntax::url::{PORT_AS_HOST, host_is_port_number, parse_url};
-use tailpost_base::config::{AlertFile, ProcessEnvironment, load_alerts};
-use tailpost_base::model::report::error_text::error_chain;
+use tailpost_config::alerts::limits::{AlertLimit, AlertOverrides};
+use tailpost_config::syntax::quantity;
+use tailpost_config::syntax::quantity::{parse_duration, parse_size};
+use tailpost_config::syntax::url::{PORT_AS_HOST, host_is_port_number, parse_url};
+use tailpost_config::{AlertFile, ProcessEnvironment, load_alerts};
+use tailpost_core::report::error_text::error_chain;
 use tailpost_observe::alerts;
 use tailpost_observe::alerts::{Alert, AlertKind, AlertThresholds};
 

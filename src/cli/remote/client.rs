@@ -9,8 +9,8 @@ use reqwest::{RequestBuilder, Response, Url};
 use secrecy::{ExposeSecret, SecretString};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
-use tailpost_base::config::syntax::url::{PORT_AS_HOST, host_is_port_number};
-use tailpost_io::clients::http;
+use tailpost_clients::http;
+use tailpost_config::syntax::url::{PORT_AS_HOST, host_is_port_number};
 use tailpost_observe::give_up::{GiveUp, GivenUp};
 use tailpost_observe::http::{Paused, REQUEST_HEADER};
 use tailpost_observe::pipeline_registry::ReloadReport;
@@ -236,7 +236,7 @@ async fn require_success_status(url: Url, answer: Result<Response, reqwest::Erro
     let response = match answer {
         Ok(response) => response,
         Err(error) => {
-            let cause = tailpost_base::model::report::error_text::error_chain(&error.without_url());
+            let cause = tailpost_core::report::error_text::error_chain(&error.without_url());
             return Err(ClientError::Unreachable { url, cause });
         }
     };

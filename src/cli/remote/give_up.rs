@@ -5,7 +5,7 @@ use std::process::ExitCode;
 
 use clap::Args;
 use serde_json::json;
-use tailpost_base::model::report::error_text::error_chain;
+use tailpost_core::report::error_text::error_chain;
 use tailpost_observe::give_up::{GiveUp, GivenUp};
 use tailpost_observe::logs::{self, LogFormat};
 

@@ -4,15 +4,16 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tailpost_base::config::{DeadLetterStorage, LoadedPipeline};
-use tailpost_base::status::{PipelineStatus, PlannedGiveUp, State};
-use tailpost_engine::supervisor::{self, RunOptions};
-use tailpost_io::stores::checkpoints::{CheckpointError, read_saved_position};
-use tailpost_io::stores::dead_letters::given_up::with_given_up_events_store;
-use tailpost_io::stores::leftovers::has_pipeline_used_state_folder;
-use tailpost_io::stores::marks::PipelinePresence;
+use tailpost_config::{DeadLetterStorage, LoadedPipeline};
+use tailpost_core::status::{PipelineStatus, PlannedGiveUp, State};
 use tailpost_observe::give_up::{GiveUp, GivenUp};
+use tailpost_relay::supervisor;
+use tailpost_relay::supervisor::RunOptions;
 use tailpost_sources::{ReadAhead, RecoveryOverride};
+use tailpost_stores::checkpoints::{CheckpointError, read_saved_position};
+use tailpost_stores::dead_letters::given_up::with_given_up_events_store;
+use tailpost_stores::leftovers::has_pipeline_used_state_folder;
+use tailpost_stores::marks::PipelinePresence;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 

@@ -4,7 +4,7 @@ use std::process::ExitCode;
 
 use clap::Args;
 use serde_json::json;
-use tailpost_base::model::report::error_text::error_chain;
+use tailpost_core::report::error_text::error_chain;
 
 use super::client::{self, ServerArguments, TailpostApiClient, TokenArgument};
 use crate::cli::shared::output;

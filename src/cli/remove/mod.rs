@@ -8,8 +8,8 @@ use std::process::ExitCode;
 
 use clap::Args;
 use plan::RemovalPlan;
-use tailpost_base::model::report::error_text::error_chain;
-use tailpost_io::clients::kafka::group::GroupName;
+use tailpost_clients::kafka::group::GroupName;
+use tailpost_core::report::error_text::error_chain;
 use tailpost_observe::logs::{self, LogFormat};
 
 use super::shared::pipeline_choice::OnePipelineArguments;

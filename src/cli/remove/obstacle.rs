@@ -1,6 +1,6 @@
 //! The reasons why `tailpost remove` refuses, each with its remedy.
 
-use tailpost_base::model::report::diagnosis::Diagnosis;
+use tailpost_core::report::diagnosis::Diagnosis;
 
 #[derive(Debug, thiserror::Error)]
 pub(super) enum RemovalObstacle {

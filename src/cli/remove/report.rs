@@ -2,8 +2,8 @@
 
 use serde::Serialize;
 use serde_json::json;
-use tailpost_base::model::report::diagnosis::Diagnosis;
-use tailpost_base::model::report::leftover::LeftoverKind;
+use tailpost_core::report::diagnosis::Diagnosis;
+use tailpost_core::report::leftover::LeftoverKind;
 
 use super::plan::RemovalPlan;
 use crate::cli::shared::output::{escape_control_chars, print_and_report_write_error, print_json};

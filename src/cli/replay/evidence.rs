@@ -4,12 +4,12 @@ use std::collections::HashSet;
 use std::path::Path;
 use std::sync::Arc;
 
-use tailpost_base::config::Pipeline;
-use tailpost_engine::readers::comparison::kept_rows::{TargetLook, find_kept_rows_in_target};
-use tailpost_engine::readers::past_events::PastEventSelection;
-use tailpost_io::stores::delivered::{DeliveryNote, DeliveryNotes};
+use tailpost_config::Pipeline;
+use tailpost_readers::comparison::kept_rows::{TargetLook, find_kept_rows_in_target};
+use tailpost_readers::past_events::PastEventSelection;
 use tailpost_sources::cleanup::{CleanupContext, KeptRowSet, ReplayedRowsError, ReplayedRowsFile, ReplayedSink};
 use tailpost_sources::replay::SharedReplayFindings;
+use tailpost_stores::delivered::{DeliveryNote, DeliveryNotes};
 
 use super::ReplayError;
 use crate::cli::shared::progress::start_progress;

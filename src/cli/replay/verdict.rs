@@ -5,10 +5,10 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use serde_json::json;
-use tailpost_base::model::report::plural::{agree, count_of};
-use tailpost_base::status::Totals;
-use tailpost_engine::readers::replay::newer_records::{MAY_ERASE_NEWER_RECORD, NewerRecordGuard};
+use tailpost_core::report::plural::{agree, count_of};
+use tailpost_core::status::Totals;
 use tailpost_processors::DeadLetteredEvents;
+use tailpost_readers::replay::newer_records::{MAY_ERASE_NEWER_RECORD, NewerRecordGuard};
 use tailpost_sources::TimeRange;
 
 use crate::cli::shared::coverage_gaps::{CoverageReport, RangeCoverageGaps};

@@ -7,12 +7,12 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use tailpost_base::config::SourceConfig;
-use tailpost_io::stores::checkpoints::Document;
-use tailpost_io::stores::leftovers::read_checkpoint_copies;
-use tailpost_io::stores::marks::{OneLineStateFile, PipelinePresence, StateFileKind};
+use tailpost_config::SourceConfig;
 use tailpost_observe::pipeline_registry::{AbandonedSlot, PipelineRegistry};
 use tailpost_sources::database::slot_of;
+use tailpost_stores::checkpoints::Document;
+use tailpost_stores::leftovers::read_checkpoint_copies;
+use tailpost_stores::marks::{OneLineStateFile, PipelinePresence, StateFileKind};
 use tokio::sync::watch;
 use tokio::time::timeout;
 

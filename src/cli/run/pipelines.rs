@@ -3,18 +3,19 @@
 
 use std::sync::Arc;
 
-use tailpost_base::config::{CommitPolicy, LoadedPipeline};
-use tailpost_base::model::report::error_text::error_chain;
-use tailpost_base::model::time::timer::sleep_until_or_forever;
-use tailpost_base::status::{PipelineStatus, State};
-use tailpost_engine::readers::dev::{announce_dev_mode, run_dev_pipeline};
-use tailpost_engine::supervisor::{self, PipelineError, RunOptions};
-use tailpost_io::clients::kafka::group::GroupChannels;
-use tailpost_io::clients::otlp::{DispatchLogExporters, OtlpError, TraceExporter};
-use tailpost_io::stores::marks::PipelinePresence;
+use tailpost_clients::kafka::group::GroupChannels;
+use tailpost_clients::otlp::{DispatchLogExporters, OtlpError, TraceExporter};
+use tailpost_config::{CommitPolicy, LoadedPipeline};
+use tailpost_core::report::error_text::error_chain;
+use tailpost_core::status::{PipelineStatus, State};
+use tailpost_core::time::timer::sleep_until_or_forever;
 use tailpost_observe::pipeline_registry::{InvalidFile, PipelineRegistry, ReloadReport};
 use tailpost_observe::ready::MaxDeadLetters;
+use tailpost_readers::dev::{announce_dev_mode, run_dev_pipeline};
+use tailpost_relay::supervisor;
+use tailpost_relay::supervisor::{PipelineError, RunOptions};
 use tailpost_sources::RecoveryOverride;
+use tailpost_stores::marks::PipelinePresence;
 use tokio::sync::{mpsc, watch};
 use tokio::task::{self, JoinError, JoinSet};
 use tokio::time::Instant;

@@ -6,8 +6,8 @@ use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use tailpost_base::config::{InputFiles, LoadedPipeline, PipelineFiles, ProcessEnvironment};
-use tailpost_base::status::State;
+use tailpost_config::{InputFiles, LoadedPipeline, PipelineFiles, ProcessEnvironment};
+use tailpost_core::status::State;
 use tailpost_observe::pipeline_registry::{InvalidFile, PipelineRegistry, ReloadResponder};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::{mpsc, watch};

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use tailpost_base::config::BackoffConfig;
-use tailpost_base::status::PipelineStatus;
-use tailpost_io::clients::backoff::retry_delay;
+use tailpost_clients::backoff::retry_delay;
+use tailpost_config::BackoffConfig;
+use tailpost_core::status::PipelineStatus;
 use tokio::time::Instant;
 
 const WAITS: BackoffConfig = BackoffConfig {

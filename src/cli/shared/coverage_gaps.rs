@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use jiff::Timestamp;
-use tailpost_base::model::report::plural::{agree, count_of};
+use tailpost_core::report::plural::{agree, count_of};
 use tailpost_processors::{SharedEventId, WantedEventIds};
 use tailpost_sources::TimeRange;
 use tailpost_sources::replay::SharedReplayFindings;

@@ -5,12 +5,12 @@ use std::process::ExitCode;
 use std::sync::Arc;
 
 use clap::Args;
-use tailpost_base::config::{
+use tailpost_clients::kafka::group::{GroupCluster, GroupName};
+use tailpost_config::{
     CheckpointConfig, DeadLetterStorage, DispatchOutputConfig, KafkaConfig, LoadedPipeline, Pipeline, SinkConfig,
 };
-use tailpost_base::model::report::finding::Finding;
-use tailpost_base::status::group_view::{FileSummaries, FileSummary};
-use tailpost_io::clients::kafka::group::{GroupCluster, GroupName};
+use tailpost_core::report::finding::Finding;
+use tailpost_core::status::group_view::{FileSummaries, FileSummary};
 
 #[derive(Debug, Args)]
 pub(in crate::cli) struct GroupArguments {

@@ -4,7 +4,7 @@ use std::time::SystemTime;
 
 use jiff::Timestamp;
 use secrecy::SecretString;
-use tailpost_base::config::syntax::quantity::{DURATION, parse_duration};
+use tailpost_config::syntax::quantity::{DURATION, parse_duration};
 
 /// The error for a text that is neither a timestamp nor a duration.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

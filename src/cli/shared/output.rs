@@ -7,7 +7,7 @@ use std::os::unix::fs::FileTypeExt;
 use std::process::ExitCode;
 use std::{env, fmt};
 
-use tailpost_base::model::report::finding::FindingLevel;
+use tailpost_core::report::finding::FindingLevel;
 
 /// Writes text to standard output. A closed pipe, such as after `| head`, is not an error: the command still ends with
 /// its own exit code.

@@ -4,7 +4,7 @@ use std::env;
 use std::io::{self, IsTerminal};
 use std::time::{Duration, Instant};
 
-use tailpost_engine::readers::comparison::ShowProgress;
+use tailpost_readers::comparison::ShowProgress;
 
 use super::output::{print_to_stderr, terminal_columns};
 

@@ -12,10 +12,10 @@ use clap::Args;
 use results::{EventResult, TestRun};
 use serde::Serialize;
 use serde_json::{Value, json};
-use tailpost_base::config::ConfigError;
-use tailpost_base::config::test_file::{TestCase, TestFile, list_test_files};
-use tailpost_base::model::report::error_text::error_chain;
-use tailpost_io::clients::schema_registry::{RegistryFolder, RegistryFolderError};
+use tailpost_clients::schema_registry::{RegistryFolder, RegistryFolderError};
+use tailpost_config::ConfigError;
+use tailpost_config::test_file::{TestCase, TestFile, list_test_files};
+use tailpost_core::report::error_text::error_chain;
 use tailpost_sources::test_log::TestLog;
 
 use super::shared::output::{print_and_report_write_error, print_json};

@@ -5,15 +5,15 @@ use std::fmt;
 use std::time::UNIX_EPOCH;
 
 use futures_util::FutureExt;
-use tailpost_base::config::{ErrorPolicy, Pipeline};
-use tailpost_base::model::batch::LogBatch;
-use tailpost_base::model::dead_letter::DeadLetterReason;
-use tailpost_base::model::event::ChangeEvent;
-use tailpost_base::model::record::Record;
-use tailpost_base::model::skip::SkipReason;
-use tailpost_engine::readers::schemas::{ProcessedEvent, process_to_end};
-use tailpost_io::clients::schema_registry::{RegistryFolder, SchemaRequest};
+use tailpost_clients::schema_registry::{RegistryFolder, SchemaRequest};
+use tailpost_config::{ErrorPolicy, Pipeline};
+use tailpost_core::batch::LogBatch;
+use tailpost_core::dead_letter::DeadLetterReason;
+use tailpost_core::event::ChangeEvent;
+use tailpost_core::record::Record;
+use tailpost_core::skip::SkipReason;
 use tailpost_processors::{DeadLetterBuilder, ProcessError, ProcessorChain};
+use tailpost_readers::schemas::{ProcessedEvent, process_to_end};
 
 use super::record_line::format_record;
 

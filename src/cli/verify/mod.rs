@@ -11,15 +11,15 @@ use std::process::ExitCode;
 
 use clap::Args;
 use rehearsal::RehearsalArguments;
-use tailpost_base::config::{LoadedPipeline, Pipeline};
-use tailpost_base::model::delivery::DeliveryError;
-use tailpost_base::model::report::error_text::error_chain;
-use tailpost_engine::readers::comparison::{MOST_TOPICS, describe_temporary_file_error};
-use tailpost_engine::readers::scan::ScanError;
-use tailpost_io::stores::checkpoints::CheckpointError;
-use tailpost_io::stores::dead_letters::access::DeadLetterAccessError;
+use tailpost_config::{LoadedPipeline, Pipeline};
+use tailpost_core::delivery::DeliveryError;
+use tailpost_core::report::error_text::error_chain;
 use tailpost_observe::logs::{self, LogFormat};
+use tailpost_readers::comparison::{MOST_TOPICS, describe_temporary_file_error};
+use tailpost_readers::scan::ScanError;
 use tailpost_sources::SourceError;
+use tailpost_stores::checkpoints::CheckpointError;
+use tailpost_stores::dead_letters::access::DeadLetterAccessError;
 
 use super::shared::event_selection::EventSelection;
 use super::shared::output::{escape_control_chars, print};

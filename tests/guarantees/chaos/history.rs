@@ -1,7 +1,7 @@
 //! All positions that were saved to the checkpoint topic. They are read after the run.
 
 use serde_json::Value;
-use tailpost_base::model::position::{Position, PostgresPosition};
+use tailpost_core::position::{Position, PostgresPosition};
 
 use super::watch::Confirmed;
 use super::world::{Happened, World};

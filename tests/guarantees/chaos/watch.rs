@@ -5,7 +5,7 @@ use std::thread;
 use std::time::Duration;
 
 use postgres::{Client, NoTls};
-use tailpost_base::model::position::{Lsn, Position};
+use tailpost_core::position::{Lsn, Position};
 
 use super::Mode;
 use super::world::{Rewind, World, now_ms};

@@ -1,16 +1,15 @@
 //! The servers, the links between them and the relay, and how each fault is applied to them.
 
 use std::collections::BTreeMap;
-use std::fs;
 use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
-use std::thread;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::{fs, thread};
 
 use rustix::process::Signal;
-use tailpost_base::model::position::Position;
+use tailpost_core::position::Position;
 
 use super::Mode;
 use super::brokers::{CLUSTER_PARTITIONS, LinkedBroker, is_cluster_wanted, link_addresses, start_brokers};

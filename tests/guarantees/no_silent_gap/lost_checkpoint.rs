@@ -2,8 +2,10 @@
 
 use std::fs;
 
-use super::{ADVANCE_SLOT, CREATE_SLOT, as_admin, insert, make_table, selecting};
-use super::{IN_KAFKA, assert_arrived, assert_halts, at_latest, deliver, lose_state, renamed, run_once_with, write};
+use super::{
+    ADVANCE_SLOT, CREATE_SLOT, IN_KAFKA, as_admin, assert_arrived, assert_halts, at_latest, deliver, insert,
+    lose_state, make_table, renamed, run_once_with, selecting, write,
+};
 use crate::support::faults::remedy;
 use crate::support::queues::redis::Redis;
 use crate::support::queues::{self, Queue};

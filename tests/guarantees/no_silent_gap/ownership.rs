@@ -2,8 +2,10 @@
 
 use sha2::{Digest, Sha256};
 
-use super::{IN_KAFKA, assert_arrived, assert_halts, bed_with_more_outboxes, deliver, renamed, run_once_with};
-use super::{as_admin, at_latest, selecting, write};
+use super::{
+    IN_KAFKA, as_admin, assert_arrived, assert_halts, at_latest, bed_with_more_outboxes, deliver, renamed,
+    run_once_with, selecting, write,
+};
 use crate::support::cli::tailpost;
 use crate::support::faults::remedy;
 use crate::support::mysql::Script;

@@ -1,7 +1,9 @@
 //! A log that was put back to a copy is not taken for the one that was read.
 
-use super::{ADVANCE_SLOT, CREATE_SLOT, as_admin, drop_slot, for_table, insert, make_table, with_publication};
-use super::{IN_KAFKA, assert_arrived, assert_halts, deliver, lose_state, run_once_with, write};
+use super::{
+    ADVANCE_SLOT, CREATE_SLOT, IN_KAFKA, as_admin, assert_arrived, assert_halts, deliver, drop_slot, for_table, insert,
+    lose_state, make_table, run_once_with, with_publication, write,
+};
 use crate::support::faults::disk_copy::DiskCopy;
 use crate::support::server::OwnServer;
 use crate::support::{ANY_OUTBOX, Bed, Db, over_each};

@@ -5,7 +5,7 @@ mod operator;
 mod outlook;
 mod unattended;
 
-use tailpost_base::model::position::Position;
+use tailpost_core::position::Position;
 
 use crate::support::beds::kept_rows;
 use crate::support::load::{Account, identity};

@@ -7,11 +7,11 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use serde_json::Value;
-use tailpost_base::config::{self, Environment};
+use tailpost_config as config;
+use tailpost_config::Environment;
 
-use crate::support::EditText;
 use crate::support::cli::tailpost;
-use crate::support::variable;
+use crate::support::{EditText, variable};
 
 /// A commit that counts as released. It is also the name of its folder of samples.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

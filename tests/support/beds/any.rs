@@ -2,7 +2,7 @@
 
 use std::ops::Deref;
 
-use tailpost_base::model::position::{ClusterTime, LogCoordinates, Lsn};
+use tailpost_core::position::{ClusterTime, LogCoordinates, Lsn};
 
 use super::app::App;
 use super::mongodb::MongodbBed;

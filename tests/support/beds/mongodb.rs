@@ -3,7 +3,7 @@
 use std::ops::Deref;
 
 use mongodb::bson::{Bson, doc};
-use tailpost_base::model::position::ClusterTime;
+use tailpost_core::position::ClusterTime;
 
 use super::app::Door;
 use super::topics::Plot;

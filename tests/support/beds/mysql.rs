@@ -4,8 +4,8 @@ use std::collections::HashSet;
 use std::fs;
 use std::ops::Deref;
 
-use tailpost_base::model::position::MysqlBase;
-use tailpost_base::model::position::gtid::{GtidSet, MariadbGtids};
+use tailpost_core::position::MysqlBase;
+use tailpost_core::position::gtid::{GtidSet, MariadbGtids};
 
 use super::app::Door;
 use super::topics::Plot;

@@ -5,7 +5,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::thread;
 
 use postgres::Client;
-use tailpost_base::model::position::Lsn;
+use tailpost_core::position::Lsn;
 
 use super::app::Door;
 use super::topics::Plot;

@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use rdkafka::producer::{BaseRecord, Producer};
-use tailpost_base::config::{self, CheckpointTopic, Envelope, OnFenced};
-use tailpost_base::model::position::Position;
-use tailpost_io::stores::checkpoints::CheckpointError;
-use tailpost_io::stores::checkpoints::CheckpointOwner;
-use tailpost_io::stores::checkpoints::kafka::{KafkaStore, WrittenBy};
+use tailpost_config as config;
+use tailpost_config::{CheckpointTopic, Envelope, OnFenced};
+use tailpost_core::position::Position;
+use tailpost_stores::checkpoints::kafka::{KafkaStore, WrittenBy};
+use tailpost_stores::checkpoints::{CheckpointError, CheckpointOwner};
 
 use super::{ANSWER, Kafka};
 use crate::support::beds::topics::Plot;

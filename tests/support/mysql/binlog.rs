@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use tailpost_base::model::position::BinlogCoordinates;
+use tailpost_core::position::BinlogCoordinates;
 
 use super::{Flavor, Script};
 use crate::support::beds::mysql::MysqlBed;

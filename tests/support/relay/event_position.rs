@@ -1,7 +1,7 @@
 //! Parses the log location in a derived event id, and compares it with a saved position.
 
-use tailpost_base::model::position::gtid::MariadbGtids;
-use tailpost_base::model::position::{
+use tailpost_core::position::gtid::MariadbGtids;
+use tailpost_core::position::{
     Lsn, MongodbEventPosition, MysqlBase, MysqlPosition, Position, PostgresPosition, TransactionId,
 };
 

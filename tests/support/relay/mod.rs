@@ -16,8 +16,8 @@ use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
-use tailpost_base::model::position::{MysqlPosition, Position, PostgresPosition};
-use tailpost_io::stores::dead_letters::{DeadLetterRow, DeadLetterStore};
+use tailpost_core::position::{MysqlPosition, Position, PostgresPosition};
+use tailpost_stores::dead_letters::{DeadLetterRow, DeadLetterStore};
 use tempfile::TempDir;
 
 use super::cli::{Ended, program, tailpost, tailpost_in};

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
-use tailpost_base::model::position::Position;
+use tailpost_core::position::Position;
 
 use super::Relay;
 use super::event_position::Place;

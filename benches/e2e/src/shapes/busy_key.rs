@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use async_nats::jetstream::{self, consumer::pull::OrderedConfig};
+use async_nats::jetstream::consumer::pull::OrderedConfig;
+use async_nats::jetstream::{self};
 use futures_util::StreamExt;
 
 use super::drain;

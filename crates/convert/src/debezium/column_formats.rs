@@ -1,6 +1,6 @@
 //! Converts the options that choose Debezium's formats of times, decimals and bytes.
 
-use tailpost_base::config::pipeline::{BinaryMode, DecimalMode, IntervalMode, TimeMode};
+use tailpost_config::pipeline::{BinaryMode, DecimalMode, IntervalMode, TimeMode};
 
 use super::conversion_state::ConversionState;
 use super::settings::ConnectorOption;

@@ -1,6 +1,6 @@
 //! Builds the source's DSN (connection string) from the connector's `database.*` or `mongodb.*` options.
 
-use tailpost_base::config::dsn::percent_encode;
+use tailpost_config::dsn::percent_encode;
 
 use super::ConnectorDatabase;
 use super::conversion_state::ConversionState;

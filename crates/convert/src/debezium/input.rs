@@ -6,7 +6,7 @@ use std::io;
 
 use serde::Deserialize;
 use serde_json::{Map, Value};
-use tailpost_base::config::check_yaml_bracket_depth;
+use tailpost_config::check_yaml_bracket_depth;
 use thiserror::Error;
 
 use super::expressions;

@@ -5,7 +5,7 @@
 //! equivalent patterns is reported, never guessed.
 
 use regex_syntax::hir::{Class, Dot, Hir, HirKind, Look};
-use tailpost_base::config::PrefixPattern;
+use tailpost_config::PrefixPattern;
 
 use super::java_regex;
 

@@ -4,7 +4,8 @@
 //! The values of environment variables are not known here, so only keys that are rejected with every sample value
 //! count.
 
-use tailpost_base::config::{self, Environment, Violation};
+use tailpost_config as config;
+use tailpost_config::{Environment, Violation};
 
 use crate::report::{ConversionReport, OptionOutcome};
 

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use serde::Deserialize;
 use serde_yaml::Value;
-use tailpost_base::config::check_yaml_bracket_depth;
+use tailpost_config::check_yaml_bracket_depth;
 
 use super::conversion_state::{ConversionState, is_variable_name};
 use super::input::{InputError, parse_properties};

@@ -5,13 +5,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use tailpost_base::config::lowercase_alphanumerics;
-use tailpost_base::config::pipeline::FieldForm;
-use tailpost_base::json;
-use tailpost_base::model::event::ChangeEvent;
-use tailpost_base::model::row::ColumnKind;
-use tailpost_engine::readers::comparison::content::{NullMembers, json_checksum};
+use tailpost_config::lowercase_alphanumerics;
+use tailpost_config::pipeline::FieldForm;
+use tailpost_core::event::ChangeEvent;
+use tailpost_core::row::ColumnKind;
+use tailpost_json as json;
 use tailpost_processors::format_as_uuid_or_hex;
+use tailpost_readers::comparison::content::{NullMembers, json_checksum};
 
 /// Number of levels of a JSON column whose members count as fields.
 const DEEPEST_MEMBER: usize = 2;

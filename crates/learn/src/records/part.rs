@@ -2,9 +2,9 @@
 
 use bytes::Bytes;
 use jiff::Timestamp;
-use tailpost_base::config::pipeline::FieldForm;
-use tailpost_base::config::syntax::template::FieldConversion;
-use tailpost_base::model::time::time_format::TimeFormat;
+use tailpost_config::pipeline::FieldForm;
+use tailpost_config::syntax::template::FieldConversion;
+use tailpost_core::time::time_format::TimeFormat;
 
 use super::constants::may_be_secret;
 use super::fields::{PairedField, PairedFields};

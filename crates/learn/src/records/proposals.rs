@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use tailpost_base::config::pipeline::FieldForm;
-use tailpost_base::model::record::Record;
+use tailpost_config::pipeline::FieldForm;
 use tailpost_convert::yaml::{YamlMapping, YamlNode};
+use tailpost_core::record::Record;
 
 use super::SecretConstant;
 use super::constants::{may_be_constant, may_be_secret};

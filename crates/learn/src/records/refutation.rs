@@ -1,11 +1,11 @@
 //! Tests the learnt file against what the pairs do not show: the records without a row, the rows without a record, and
 //! the values that never varied.
 
-use tailpost_base::config::pipeline::{FieldForm, KeyHash};
-use tailpost_base::config::{Pipeline, ProcessorConfig};
-use tailpost_base::model::record::Record;
-use tailpost_engine::readers::comparison::sent_records::build_record;
-use tailpost_io::clients::kafka::native::calls::partition_for_key;
+use tailpost_clients::kafka::native::calls::partition_for_key;
+use tailpost_config::pipeline::{FieldForm, KeyHash};
+use tailpost_config::{Pipeline, ProcessorConfig};
+use tailpost_core::record::Record;
+use tailpost_readers::comparison::sent_records::build_record;
 use tailpost_sources::discovery::FoundTable;
 
 use super::proposals::{Examples, header_in, list_header_names};

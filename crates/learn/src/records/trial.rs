@@ -3,14 +3,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use tailpost_base::config::{Pipeline, ProcessorConfig, SinkConfig};
-use tailpost_base::model::report::plural::{agree, count_of};
+use tailpost_clients::kafka::native::calls::partition_for_key;
+use tailpost_config::{Pipeline, ProcessorConfig, SinkConfig};
 use tailpost_convert::yaml::YamlNode;
-use tailpost_engine::readers::comparison::record_difference::{
+use tailpost_core::report::plural::{agree, count_of};
+use tailpost_readers::comparison::record_difference::{
     RecordDifference, RecordPart, compare_records, rejected_event_difference,
 };
-use tailpost_engine::readers::comparison::sent_records::build_record;
-use tailpost_io::clients::kafka::native::calls::partition_for_key;
+use tailpost_readers::comparison::sent_records::build_record;
 
 use super::proposals::{self, Examples, Proposal};
 use super::topics::propose_topics;

@@ -5,9 +5,9 @@ use std::collections::HashSet;
 
 use bytes::Bytes;
 use serde_json::Value;
-use tailpost_base::config::syntax::template::FieldConversion;
-use tailpost_base::json;
-use tailpost_base::model::record::Record;
+use tailpost_config::syntax::template::FieldConversion;
+use tailpost_core::record::Record;
+use tailpost_json as json;
 
 use super::constants::{may_be_constant, may_be_secret};
 use super::fields::{PairedField, PairedFields, SampledValue};

@@ -8,9 +8,9 @@ use poller::{Event, PARTITIONS, pick};
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 use serde_json::{Value, json};
-use tailpost_base::model::record::Record;
-use tailpost_engine::readers::comparison::sent_records::build_record;
-use tailpost_io::clients::kafka::native::calls::partition_for_key;
+use tailpost_clients::kafka::native::calls::partition_for_key;
+use tailpost_core::record::Record;
+use tailpost_readers::comparison::sent_records::build_record;
 
 /// The parts in which the learnt file's records differ from the poller's, in the words of an `Unsure` line.
 fn list_wrong_parts(history: &History, learnt: &Learnt, random: &mut StdRng) -> Vec<String> {

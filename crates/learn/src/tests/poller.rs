@@ -7,12 +7,12 @@ use rand::Rng;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use serde_json::{Value, json};
-use tailpost_base::config::pipeline::KeyHash;
-use tailpost_base::model::event::{Change, ChangeEvent, Operation, RowChange, SelectedAs};
-use tailpost_base::model::position::{BackfilledRow, DatabaseKind, EventPosition, RowIdentity};
-use tailpost_base::model::record::{Header, Record};
-use tailpost_base::model::row::{CellValue, Column, ColumnKind, Row, Table};
-use tailpost_io::clients::kafka::native::calls::partition_for_key;
+use tailpost_clients::kafka::native::calls::partition_for_key;
+use tailpost_config::pipeline::KeyHash;
+use tailpost_core::event::{Change, ChangeEvent, Operation, RowChange, SelectedAs};
+use tailpost_core::position::{BackfilledRow, DatabaseKind, EventPosition, RowIdentity};
+use tailpost_core::record::{Header, Record};
+use tailpost_core::row::{CellValue, Column, ColumnKind, Row, Table};
 use tailpost_sources::discovery::{FoundColumn, FoundTable, StoredType};
 
 pub(super) const PARTITIONS: usize = 6;

@@ -1,7 +1,7 @@
 //! Writes the conditions of `start.backfill.where`: SQL, or a filter for MongoDB.
 
 use serde_json::{Value, json};
-use tailpost_base::config::BackfillConfig;
+use tailpost_config::BackfillConfig;
 use tailpost_sources::discovery::{FoundColumn, StoredType};
 
 /// Each condition is also true of a row without a value.

@@ -6,8 +6,8 @@
 use std::collections::HashSet;
 
 use jiff::{SignedDuration, Timestamp};
-use tailpost_base::config::{BackfillConfig, lowercase_alphanumerics};
-use tailpost_base::model::time::time_format::TimeFormat;
+use tailpost_config::{BackfillConfig, lowercase_alphanumerics};
+use tailpost_core::time::time_format::TimeFormat;
 use tailpost_sources::discovery::{FoundColumn, FoundTable, RowGroup, StoredType};
 
 use super::condition::ConditionSyntax;

@@ -4,10 +4,10 @@
 use std::time::Duration;
 
 use serde::Serialize;
-use tailpost_base::config::alerts::limits::{AlertLimit, AlertOverrides};
-use tailpost_base::config::syntax::quantity::{format_duration, format_size};
-use tailpost_base::model::skip::SkipReason;
-use tailpost_base::status::{RetainedLog, State};
+use tailpost_config::alerts::limits::{AlertLimit, AlertOverrides};
+use tailpost_config::syntax::quantity::{format_duration, format_size};
+use tailpost_core::skip::SkipReason;
+use tailpost_core::status::{RetainedLog, State};
 
 use super::report::{PipelineReport, Report};
 use super::status_lines::{format_age, format_size as format_rounded_size};

@@ -11,10 +11,10 @@ use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::registry::Registry;
-use tailpost_base::model::dead_letter::DeadLetterReason;
-use tailpost_base::model::histogram::Histogram;
-use tailpost_base::status::group_view::GroupView;
-use tailpost_base::status::{PipelineStatus, RetainedLog, SinkSnapshot, State, StatusSnapshot};
+use tailpost_core::dead_letter::DeadLetterReason;
+use tailpost_core::histogram::Histogram;
+use tailpost_core::status::group_view::GroupView;
+use tailpost_core::status::{PipelineStatus, RetainedLog, SinkSnapshot, State, StatusSnapshot};
 
 use super::pipeline_registry::PipelineRegistry;
 

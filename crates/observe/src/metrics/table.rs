@@ -2,9 +2,9 @@
 
 use std::fmt;
 
-use tailpost_base::model::sequence_fault::SequenceFault;
-use tailpost_base::model::skip::SkipReason;
-use tailpost_base::status::OutboxSize;
+use tailpost_core::sequence_fault::SequenceFault;
+use tailpost_core::skip::SkipReason;
+use tailpost_core::status::OutboxSize;
 
 use super::{
     AddCount, AddSample, DeadLetterReason, Metric, MetricReading, RetainedLog, SinkSnapshot, State, StatusSnapshot,

@@ -1,8 +1,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 
-use tailpost_base::model::position::{BackfillPosition, Position};
-use tailpost_base::model::skip::SkipReason;
+use tailpost_core::position::{BackfillPosition, Position};
+use tailpost_core::skip::SkipReason;
 
 use super::*;
 use crate::report::tests::eventful;
@@ -21,11 +21,11 @@ pub(crate) fn rendered() -> BTreeMap<String, BTreeSet<String>> {
     let mut backfill = BackfillPosition::before_first_row(status.snapshot().saved.unwrap());
     backfill.total = Some(5);
     status.record_checkpoint_saved(&Position::Backfill(Box::new(backfill)));
-    status.replace_undeleted_row_counts(Some(tailpost_base::status::KeptRows { rows: 0, text: None }));
+    status.replace_undeleted_row_counts(Some(tailpost_core::status::KeptRows { rows: 0, text: None }));
     status.set_delivered_row_store_bytes(0);
     status.set_replay_retained_bytes(Some(1 << 20));
-    tailpost_base::status::SourceStatus::new(status.clone()).set_retained_log(
-        tailpost_base::status::RetainedLog::Oplog {
+    tailpost_core::status::SourceStatus::new(status.clone()).set_retained_log(
+        tailpost_core::status::RetainedLog::Oplog {
             bytes: 1,
             window_seconds: 2,
             left_seconds: 1,

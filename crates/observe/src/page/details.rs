@@ -3,9 +3,9 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use tailpost_base::model::dead_letter::DeadLetterReason;
-use tailpost_base::status::State;
-use tailpost_base::status::events::PipelineOutline;
+use tailpost_core::dead_letter::DeadLetterReason;
+use tailpost_core::status::State;
+use tailpost_core::status::events::PipelineOutline;
 
 use super::health::Urgency;
 use super::html::{HtmlEscaped, escape_with_code_spans};

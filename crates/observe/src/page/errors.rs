@@ -1,7 +1,7 @@
 //! A pipeline's errors. The status has one error in several fields, and the page shows it once.
 
-use tailpost_base::model::report::diagnosis::Diagnosis;
-use tailpost_base::status::State;
+use tailpost_core::report::diagnosis::Diagnosis;
+use tailpost_core::status::State;
 
 use super::html::escape_with_code_spans;
 use super::{PipelineView, remedy};

@@ -1,7 +1,7 @@
 //! Judges a pipeline: how urgently a person should look at it, and why.
 
-use tailpost_base::model::skip::SkipReason;
-use tailpost_base::status::{DEV_WARNING, NotReady, PipelinePart, State};
+use tailpost_core::skip::SkipReason;
+use tailpost_core::status::{DEV_WARNING, NotReady, PipelinePart, State};
 
 use crate::history::Trend;
 use crate::report::PipelineReport;

@@ -12,7 +12,7 @@ mod overview;
 mod query;
 mod remedy;
 
-use tailpost_base::status::events::PipelineEvents;
+use tailpost_core::status::events::PipelineEvents;
 use tokio::time::Instant;
 
 use self::health::Health;

@@ -1,6 +1,6 @@
 //! Numbers in the short forms of the page.
 
-use tailpost_base::model::report::plural::count_of;
+use tailpost_core::report::plural::count_of;
 
 use crate::status_lines::{format_age, format_size};
 

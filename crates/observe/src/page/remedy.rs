@@ -1,6 +1,6 @@
 //! Shows an error as what happened and what to do.
 
-use tailpost_base::model::report::diagnosis::Diagnosis;
+use tailpost_core::report::diagnosis::Diagnosis;
 
 use super::html::escape_with_code_spans;
 

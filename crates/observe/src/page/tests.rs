@@ -1,4 +1,4 @@
-use tailpost_base::status::{BusyKey, PipelineStatus, RetainedLog, SourceStatus, State};
+use tailpost_core::status::{BusyKey, PipelineStatus, RetainedLog, SourceStatus, State};
 
 use super::health::Urgency;
 use super::*;

@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use tailpost_base::model::event::Change;
+use tailpost_core::event::Change;
 
 use super::event_position::PositionDetails;
 use super::masks::AppliedMasks;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
-use tailpost_base::model::position::{
+use tailpost_core::position::{
     BackfilledRow, BinlogCoordinates, ByFile, DatabaseKind, EventPosition, LogMark, Lsn, MongodbEventPosition,
     MysqlBase, MysqlEventPosition, MysqlPosition, MysqlTransaction, Partial, PostgresEventPosition, RowIdentity,
     ServerIdentity,

@@ -3,9 +3,9 @@
 //! A dead letter holds the masked event, and lists the rules that it has been through. A replay leaves those rules out and applies
 //! all others, also new ones. A rule is known by its action and path, so it may move within the file.
 
-use tailpost_base::config::pipeline::{MaskAction, MaskConfig, MaskRule, ProcessorConfig};
-use tailpost_base::config::syntax::path::PathStep;
-use tailpost_base::model::event::{Change, ChangeEvent};
+use tailpost_config::pipeline::{MaskAction, MaskConfig, MaskRule, ProcessorConfig};
+use tailpost_config::syntax::path::PathStep;
+use tailpost_core::event::{Change, ChangeEvent};
 
 use crate::ProcessError;
 use crate::inspected_change::InspectedChange;

@@ -11,10 +11,10 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use tailpost_base::json;
-use tailpost_base::model::event::{Operation, RowChange, SelectedAs};
-use tailpost_base::model::hex;
-use tailpost_base::model::row::{CellValue, Column, ColumnKind, DeclaredType, NameCase, Row, Table};
+use tailpost_core::event::{Operation, RowChange, SelectedAs};
+use tailpost_core::hex;
+use tailpost_core::row::{CellValue, Column, ColumnKind, DeclaredType, NameCase, Row, Table};
+use tailpost_json as json;
 
 /// Everything about a row's change but the cells that its JSON holds.
 #[derive(Debug, Serialize, Deserialize)]

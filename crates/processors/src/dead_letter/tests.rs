@@ -1,12 +1,12 @@
 use std::time::{Duration, UNIX_EPOCH};
 
 use proptest::prelude::*;
-use tailpost_base::config::pipeline;
-use tailpost_base::model::dead_letter::dead_letter_headers::*;
-use tailpost_base::model::event::{Operation, OversizedChange};
-use tailpost_base::model::record::{EventMetadata, Header};
-use tailpost_base::model::row::{CellValue, ColumnKind};
-use tailpost_io::stores::dead_letters::StoredDeadLetter;
+use tailpost_config::pipeline;
+use tailpost_core::dead_letter::dead_letter_headers::*;
+use tailpost_core::event::{Operation, OversizedChange};
+use tailpost_core::record::{EventMetadata, Header};
+use tailpost_core::row::{CellValue, ColumnKind};
+use tailpost_stores::dead_letters::StoredDeadLetter;
 
 use super::*;
 use crate::ProcessorChain;
@@ -233,7 +233,7 @@ fn a_missing_field_in_strict_mode_is_a_schema_violation() {
 #[test]
 fn a_non_text_field_leaves_the_other_fields_in_the_dead_letter_headers() {
     let config = pipeline::OutboxConfig {
-        key: Some(tailpost_base::config::pipeline::KeyRule::Template(template(
+        key: Some(tailpost_config::pipeline::KeyRule::Template(template(
             "${aggregate_type}-${aggregate_id}",
         ))),
         additional_headers: vec![("x".to_owned(), "event_type".to_owned().into())],

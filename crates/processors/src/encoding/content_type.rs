@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use tailpost_base::config::{QueueTarget, SchemaFormat, SinkConfig};
-use tailpost_base::model::record::{Header, HeaderList};
+use tailpost_config::{QueueTarget, SchemaFormat, SinkConfig};
+use tailpost_core::record::{Header, HeaderList};
 
 #[derive(Debug)]
 pub(super) struct EncodedContentType {

@@ -4,7 +4,7 @@
 //! those members. It does not change the application's data.
 
 use bytes::Bytes;
-use tailpost_base::json;
+use tailpost_json as json;
 
 const ENVELOPE_MEMBERS: &[&str] = &["schema", "payload", "before", "after", "source", "op", "ts_ms"];
 const SOURCE_MEMBERS: &[&str] = &["version", "connector", "name", "ts_ms", "db", "schema", "table"];

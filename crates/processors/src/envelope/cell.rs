@@ -6,9 +6,9 @@
 
 use std::convert::Infallible;
 
-use tailpost_base::json;
-use tailpost_base::json::TextFault;
-use tailpost_base::model::row::{CellValue, Column, ColumnKind};
+use tailpost_core::row::{CellValue, Column, ColumnKind};
+use tailpost_json as json;
+use tailpost_json::TextFault;
 
 use crate::error::EventProblem;
 use crate::field::FieldValue;

@@ -12,9 +12,10 @@ use bytes::Bytes;
 pub(super) use cell::{write_field_as_json, write_payload};
 pub(super) use change::ChangeWriter;
 use cloudevents::CloudEventWriter;
-use tailpost_base::config::pipeline::{self, DebeziumSchema};
-use tailpost_base::model::event::{ChangeEvent, RowChange};
-use tailpost_base::model::record::HeaderList;
+use tailpost_config::pipeline;
+use tailpost_config::pipeline::DebeziumSchema;
+use tailpost_core::event::{ChangeEvent, RowChange};
+use tailpost_core::record::HeaderList;
 
 use super::error::EventProblem;
 use super::field::FieldValue;

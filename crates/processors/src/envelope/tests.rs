@@ -1,9 +1,9 @@
 //! Debezium's envelope, compared byte for byte.
 
-use tailpost_base::config::pipeline::Envelope as Config;
-use tailpost_base::model::event::{Operation, SelectedAs};
-use tailpost_base::model::position::{EventPosition, Lsn};
-use tailpost_base::model::row::{CellValue, ColumnKind};
+use tailpost_config::pipeline::Envelope as Config;
+use tailpost_core::event::{Operation, SelectedAs};
+use tailpost_core::position::{EventPosition, Lsn};
+use tailpost_core::row::{CellValue, ColumnKind};
 
 use super::*;
 use crate::tests::sample::*;

@@ -1,7 +1,7 @@
 //! Explains that an event lacks a field because its JSON is broken.
 
-use tailpost_base::json::find_syntax_error;
-use tailpost_base::model::event::{Change, ChangeEvent};
+use tailpost_core::event::{Change, ChangeEvent};
+use tailpost_json::find_syntax_error;
 
 use super::EventProblem;
 

@@ -10,14 +10,14 @@ use bytes::Bytes;
 pub use problem::EventProblem;
 use problem::sequence_policy_config_key;
 pub(crate) use problem::{MismatchRemedy, MissingValueRemedy, TopicFault, TopicRemedy};
-use tailpost_base::config::pipeline::{BrokenRuleAction, ErrorPolicies, ErrorPolicy, OnUpdate};
-use tailpost_base::config::syntax::path::EventPath;
-use tailpost_base::model::dead_letter::DeadLetterReason;
-use tailpost_base::model::event::{Change, ChangeEvent, SelectedAs};
-use tailpost_base::model::position::EventPosition;
-use tailpost_base::model::record::{EventMetadata, HeaderList, Record};
-use tailpost_base::model::report::diagnosis::Diagnosis;
-use tailpost_base::model::skip::SkipReason;
+use tailpost_config::pipeline::{BrokenRuleAction, ErrorPolicies, ErrorPolicy, OnUpdate};
+use tailpost_config::syntax::path::EventPath;
+use tailpost_core::dead_letter::DeadLetterReason;
+use tailpost_core::event::{Change, ChangeEvent, SelectedAs};
+use tailpost_core::position::EventPosition;
+use tailpost_core::record::{EventMetadata, HeaderList, Record};
+use tailpost_core::report::diagnosis::Diagnosis;
+use tailpost_core::skip::SkipReason;
 
 /// Stored dead letters have these words in their error, so they must not change.
 const AFTER_MASKING: &str = "after masking by the processor";

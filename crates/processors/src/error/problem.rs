@@ -1,10 +1,10 @@
 //! The reasons why an event cannot become a record, with their messages and remedies.
 
-use tailpost_base::config::pipeline::{BrokenRuleAction, OnUpdate};
-use tailpost_base::json::TextFault;
-use tailpost_base::model::dead_letter::DeadLetterReason;
-use tailpost_base::model::record::encoded::RecordPart;
-use tailpost_base::model::sequence_fault::SequenceFault;
+use tailpost_config::pipeline::{BrokenRuleAction, OnUpdate};
+use tailpost_core::dead_letter::DeadLetterReason;
+use tailpost_core::record::encoded::RecordPart;
+use tailpost_core::sequence_fault::SequenceFault;
+use tailpost_json::TextFault;
 
 use super::ProcessErrorKind;
 

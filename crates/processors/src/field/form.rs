@@ -3,7 +3,7 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD_PAD_INDIFFERENT;
 use bytes::Bytes;
-use tailpost_base::config::pipeline::FieldForm;
+use tailpost_config::pipeline::FieldForm;
 
 use super::{FieldText, FieldValue, field_text_or_error};
 use crate::error::EventProblem;

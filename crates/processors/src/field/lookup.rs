@@ -5,7 +5,7 @@
 //! over columns with the same name. For a message, `source.table` is the prefix, and the members of the JSON object act
 //! as the new row.
 
-use tailpost_base::model::event::{LogMessage, Operation, RowChange};
+use tailpost_core::event::{LogMessage, Operation, RowChange};
 
 use super::{EventFields, FieldPath, FieldRegistry, FieldSlot, FieldText, FieldValue, field_text_or_error};
 use crate::error::EventProblem;

@@ -10,10 +10,10 @@ use std::borrow::Cow;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use tailpost_base::config::syntax::template::ROW_ORIGIN_FIELDS;
-use tailpost_base::json;
-use tailpost_base::json::TextFault;
-use tailpost_base::model::row::{CellValue, Column, ColumnKind, Row, Table};
+use tailpost_config::syntax::template::ROW_ORIGIN_FIELDS;
+use tailpost_core::row::{CellValue, Column, ColumnKind, Row, Table};
+use tailpost_json as json;
+use tailpost_json::TextFault;
 
 use super::error::EventProblem;
 

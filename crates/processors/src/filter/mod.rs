@@ -18,10 +18,11 @@ mod number;
 use std::cmp::Ordering;
 use std::sync::Arc;
 
-use tailpost_base::config::pipeline::{self, Comparison, FieldTest, FilterLiteral, KeptTables, MatchMode};
-use tailpost_base::config::syntax::pattern::OutboxPattern;
-use tailpost_base::model::event::{ChangeEvent, Operation, SelectedAs};
-use tailpost_base::model::skip::SkipReason;
+use tailpost_config::pipeline;
+use tailpost_config::pipeline::{Comparison, FieldTest, FilterLiteral, KeptTables, MatchMode};
+use tailpost_config::syntax::pattern::OutboxPattern;
+use tailpost_core::event::{ChangeEvent, Operation, SelectedAs};
+use tailpost_core::skip::SkipReason;
 
 use super::field::lookup::{ChangeFieldRef, FieldLookup, FieldLookupResult};
 use super::field::{FieldRegistry, FieldText, FieldValue};

@@ -1,8 +1,8 @@
 use bytes::Bytes;
 use regex::Regex;
-use tailpost_base::config::syntax::pattern::OutboxPattern;
-use tailpost_base::model::event::{Change, ChangeOrigin, OversizedChange};
-use tailpost_base::model::row::{CellValue, ColumnKind};
+use tailpost_config::syntax::pattern::OutboxPattern;
+use tailpost_core::event::{Change, ChangeOrigin, OversizedChange};
+use tailpost_core::row::{CellValue, ColumnKind};
 
 use super::*;
 use crate::ProcessorChain;

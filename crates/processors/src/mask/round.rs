@@ -1,6 +1,6 @@
 //! Rounds decimal numbers as text, digit by digit, so there is no limit on their size or precision.
 
-use tailpost_base::json;
+use tailpost_json as json;
 
 /// Rounds a JSON number to at most `digits` decimal places, with halves rounded away from zero. A number that needs no
 /// rounding stays as written; any other is written without an exponent. Returns `None` if the text is not a JSON

@@ -2,8 +2,8 @@
 
 use std::collections::HashSet;
 
-use tailpost_base::json::find_syntax_error;
-use tailpost_base::model::event::LogMessage;
+use tailpost_core::event::LogMessage;
+use tailpost_json::find_syntax_error;
 
 use crate::UnknownColumn;
 

@@ -1,9 +1,9 @@
 //! Writes JSON in the same way as Kafka Connect's `JsonConverter`.
 
 use bytes::Bytes;
-use tailpost_base::config::pipeline::{ConnectSchemaSource, HeaderEncoding, JsonFieldEncoding, OmittedMembers};
-use tailpost_base::json;
-use tailpost_base::model::row::ColumnKind;
+use tailpost_config::pipeline::{ConnectSchemaSource, HeaderEncoding, JsonFieldEncoding, OmittedMembers};
+use tailpost_core::row::ColumnKind;
+use tailpost_json as json;
 
 use crate::field::{FieldText, FieldValue};
 

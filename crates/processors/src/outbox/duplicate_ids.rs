@@ -7,8 +7,8 @@
 use std::collections::HashSet;
 use std::hash::BuildHasher;
 
-use tailpost_base::model::event::ChangeEvent;
-use tailpost_base::model::position::EventPosition;
+use tailpost_core::event::ChangeEvent;
+use tailpost_core::position::EventPosition;
 
 use super::OutboxChange;
 use super::noted_outboxes::NotedOutboxes;

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use java_properties::PropertiesIter;
-use tailpost_base::config::pipeline::{FieldForm, HeaderEncoding, JsonFieldEncoding, OutboxColumns};
-use tailpost_base::model::record::{Header, HeaderList};
+use tailpost_config::pipeline::{FieldForm, HeaderEncoding, JsonFieldEncoding, OutboxColumns};
+use tailpost_core::record::{Header, HeaderList};
 
 use super::connect_json;
 use super::stored_headers::read_stored_headers;
@@ -154,7 +154,7 @@ fn parse_java_properties(text: &str, names: [&str; 2]) -> [Option<String>; 2] {
 mod tests {
     use bytes::Bytes;
     use proptest::prelude::*;
-    use tailpost_base::model::row::{CellValue, ColumnKind};
+    use tailpost_core::row::{CellValue, ColumnKind};
 
     use super::super::stored_headers::parse_hstore;
     use super::*;

@@ -6,9 +6,9 @@
 
 use std::sync::{Arc, OnceLock};
 
-use tailpost_base::config::{NamePattern, SourceConfig};
-use tailpost_base::model::position::UnprefixedIdOutbox;
-use tailpost_base::model::row::{NameCase, Table};
+use tailpost_config::{NamePattern, SourceConfig};
+use tailpost_core::position::UnprefixedIdOutbox;
+use tailpost_core::row::{NameCase, Table};
 
 use super::OutboxChange;
 

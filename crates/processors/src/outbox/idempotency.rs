@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use sha2::{Digest, Sha256};
-use tailpost_base::config::pipeline::{HeaderEncoding, IdempotencyConfig as Config, IdempotencyKey};
-use tailpost_base::json;
-use tailpost_base::model::record::{Header, HeaderList};
+use tailpost_config::pipeline::{HeaderEncoding, IdempotencyConfig as Config, IdempotencyKey};
+use tailpost_core::record::{Header, HeaderList};
+use tailpost_json as json;
 
 use super::connect_json;
 use crate::error::EventProblem;
@@ -97,8 +97,8 @@ fn hash_key_parts(
 
 #[cfg(test)]
 mod tests {
-    use tailpost_base::config::pipeline;
-    use tailpost_base::model::row::{CellValue, ColumnKind};
+    use tailpost_config::pipeline;
+    use tailpost_core::row::{CellValue, ColumnKind};
 
     use super::*;
     use crate::tests::sample::*;

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 
 use serde_json::value::{RawValue, to_raw_value};
 use serde_json::{Map, Value as Json, json};
-use tailpost_base::config::TableLayout;
-use tailpost_base::model::event::{Change, ChangeEvent, RowChange};
-use tailpost_base::model::row::CellValue;
+use tailpost_config::TableLayout;
+use tailpost_core::event::{Change, ChangeEvent, RowChange};
+use tailpost_core::row::CellValue;
 
 use crate::EventProblem;
 

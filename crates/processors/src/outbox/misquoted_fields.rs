@@ -1,7 +1,7 @@
 //! Detects a field whose value breaks the JSON of a `payload_template`: a text without quotes, or a document in quotes.
 
-use tailpost_base::config::pipeline::SinkPayloadSource;
-use tailpost_base::json;
+use tailpost_config::pipeline::SinkPayloadSource;
+use tailpost_json as json;
 
 use super::OutboxChange;
 use crate::UnknownColumn;

@@ -47,15 +47,15 @@ use record_parts::{
 };
 use retry_overrides::RetryFieldSlots;
 pub use stored_headers::stored_header_values;
-use tailpost_base::config::MongodbSourceConfig;
-use tailpost_base::config::pipeline::{
-    self, AdditionalHeader, ConnectSchemaSource, EventIdField, FieldForm, KeyRule, OnMissing, OnUpdate,
-    SinkPayloadSource, TopicRule,
+use tailpost_config::pipeline::{
+    AdditionalHeader, ConnectSchemaSource, EventIdField, FieldForm, KeyRule, OnMissing, OnUpdate, SinkPayloadSource,
+    TopicRule,
 };
-use tailpost_base::config::syntax::pattern::OutboxPattern;
-use tailpost_base::model::event::{Change, ChangeEvent, LogMessage, Operation, RowChange, SelectedAs};
-use tailpost_base::model::record::{EventMetadata, HeaderList, OrderingKey, Record};
-use tailpost_base::model::skip::SkipReason;
+use tailpost_config::syntax::pattern::OutboxPattern;
+use tailpost_config::{MongodbSourceConfig, pipeline};
+use tailpost_core::event::{Change, ChangeEvent, LogMessage, Operation, RowChange, SelectedAs};
+use tailpost_core::record::{EventMetadata, HeaderList, OrderingKey, Record};
+use tailpost_core::skip::SkipReason;
 
 use super::encoding::{RecordToEncode, SchemaSelectorFields};
 use super::envelope::EnvelopeWriter;
@@ -66,8 +66,7 @@ use super::routing::exchange::ExchangeTemplate;
 use super::routing::ordering::CompiledOrdering;
 use super::routing::topic::{ProcessorTopic, SinkTopic, TopicNameBuilder, TopicResolver};
 use super::routing::url::UrlTemplate;
-use super::template::CompiledTemplate;
-use super::template::sink_payload;
+use super::template::{CompiledTemplate, sink_payload};
 use super::{ProcessEvent, ProcessOutcome, SinkRecordSettings, SinkTarget, StepOutcome, UnknownColumn};
 
 /// A processor of type `outbox`.

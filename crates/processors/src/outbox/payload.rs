@@ -1,9 +1,10 @@
 //! Writes the record's value for a payload that is sent without an envelope.
 
 use bytes::Bytes;
-use tailpost_base::config::pipeline::{self, JsonFieldEncoding, OmittedMembers, PayloadEncoding};
-use tailpost_base::json;
-use tailpost_base::json::TextFault;
+use tailpost_config::pipeline;
+use tailpost_config::pipeline::{JsonFieldEncoding, OmittedMembers, PayloadEncoding};
+use tailpost_json as json;
+use tailpost_json::TextFault;
 
 use super::connect_json::{self, SchemaEnvelope};
 use super::debezium::{ConnectValue, DebeziumColumnReader};
@@ -260,7 +261,7 @@ fn not_text_error(name: &str, fault: TextFault) -> EventProblem {
 
 #[cfg(test)]
 mod tests {
-    use tailpost_base::model::row::{CellValue, ColumnKind};
+    use tailpost_core::row::{CellValue, ColumnKind};
 
     use super::*;
 

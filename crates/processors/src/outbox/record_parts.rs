@@ -3,14 +3,15 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use tailpost_base::config::pipeline::{
-    self, FieldForm, FieldSource, HeaderEncoding, JsonFieldEncoding, KeyEncoding, OnMissing, OnNull,
+use tailpost_config::pipeline;
+use tailpost_config::pipeline::{
+    FieldForm, FieldSource, HeaderEncoding, JsonFieldEncoding, KeyEncoding, OnMissing, OnNull,
 };
-use tailpost_base::json::strip_connect_schema;
-use tailpost_base::model::event::ChangeEvent;
-use tailpost_base::model::record::{EventMetadata, Header, HeaderList, OrderingKey, RetryOverrides};
-use tailpost_base::model::row::{DeclaredType, SqlScalar};
-use tailpost_base::model::time::time_format::TimeFormat;
+use tailpost_core::event::ChangeEvent;
+use tailpost_core::record::{EventMetadata, Header, HeaderList, OrderingKey, RetryOverrides};
+use tailpost_core::row::{DeclaredType, SqlScalar};
+use tailpost_core::time::time_format::TimeFormat;
+use tailpost_json::strip_connect_schema;
 
 use super::OutboxChange;
 use super::connect_json::{self, SchemaEnvelope};

@@ -2,8 +2,8 @@
 
 use std::ops::RangeInclusive;
 
-use tailpost_base::config::pipeline::RetryColumns;
-use tailpost_base::model::record::RetryOverrides;
+use tailpost_config::pipeline::RetryColumns;
+use tailpost_core::record::RetryOverrides;
 
 use super::RecordMapping;
 use crate::error::EventProblem;

@@ -4,9 +4,10 @@ use std::borrow::Cow;
 use std::collections::HashMap;
 
 use bytes::Bytes;
-use tailpost_base::json::{self, JsonReader, JsonToken};
-use tailpost_base::model::hex;
-use tailpost_base::model::row::ColumnKind;
+use tailpost_core::hex;
+use tailpost_core::row::ColumnKind;
+use tailpost_json as json;
+use tailpost_json::{JsonReader, JsonToken};
 
 use super::debezium::split_postgres_array;
 use crate::field::{FieldText, FieldValue};

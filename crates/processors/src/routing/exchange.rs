@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use tailpost_base::config::syntax::template::Template;
+use tailpost_config::syntax::template::Template;
 
 use super::topic::TopicNameBuilder;
 use crate::error::EventProblem;

@@ -1,6 +1,6 @@
 //! The setting that says which events a sink must deliver in order.
 
-use tailpost_base::config::pipeline;
+use tailpost_config::pipeline;
 
 use crate::template::CompiledTemplate;
 

@@ -7,8 +7,8 @@
 use std::fmt;
 use std::sync::Arc;
 
-use tailpost_base::config::syntax::route::Route;
-use tailpost_base::config::syntax::template::Template;
+use tailpost_config::syntax::route::Route;
+use tailpost_config::syntax::template::Template;
 
 use crate::TopicNaming;
 use crate::error::{EventProblem, TopicFault, TopicRemedy};

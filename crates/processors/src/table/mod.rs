@@ -7,11 +7,11 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use tailpost_base::config::SinkPayloadSource;
-use tailpost_base::model::event::{ChangeEvent, Operation, RowChange};
-use tailpost_base::model::position::DatabaseKind;
-use tailpost_base::model::record::{EventMetadata, HeaderList, OrderingKey, Record, RetryOverrides};
-use tailpost_base::model::row::Table;
+use tailpost_config::SinkPayloadSource;
+use tailpost_core::event::{ChangeEvent, Operation, RowChange};
+use tailpost_core::position::DatabaseKind;
+use tailpost_core::record::{EventMetadata, HeaderList, OrderingKey, Record, RetryOverrides};
+use tailpost_core::row::Table;
 
 use super::envelope::EnvelopeWriter;
 use super::error::{EventProblem, MissingValueRemedy, PartialRecord, ProcessErrorKind};
@@ -21,8 +21,7 @@ use super::routing::exchange::ExchangeTemplate;
 use super::routing::ordering::CompiledOrdering;
 use super::routing::topic::TopicNameBuilder;
 use super::routing::url::UrlTemplate;
-use super::template::sink_payload;
-use super::template::{CompiledTemplate, RenderOutcome};
+use super::template::{CompiledTemplate, RenderOutcome, sink_payload};
 use super::unknown_columns::{UnknownColumn, UnknownColumns};
 use super::{SinkRecordSettings, SinkTarget};
 

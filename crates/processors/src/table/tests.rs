@@ -1,8 +1,8 @@
 use std::sync::Arc;
 
-use tailpost_base::config::pipeline;
-use tailpost_base::model::event::SelectedAs;
-use tailpost_base::model::row::{CellValue, ColumnKind, Table};
+use tailpost_config::pipeline;
+use tailpost_core::event::SelectedAs;
+use tailpost_core::row::{CellValue, ColumnKind, Table};
 
 use super::*;
 use crate::error::ProcessErrorKind;
@@ -282,7 +282,7 @@ fn an_unknown_column_in_the_key_template_is_reported_once() {
 #[test]
 fn sink_templates_resolve_source_and_op_for_outbox_events() {
     let facts = "${source.name}.${source.db}.${source.schema}.${source.table}.${op}";
-    let outbox = || tailpost_base::config::pipeline::OutboxConfig {
+    let outbox = || tailpost_config::pipeline::OutboxConfig {
         default_topic: None,
         ..outbox()
     };

@@ -4,8 +4,8 @@ pub(super) mod header;
 pub(super) mod sink_payload;
 
 use jiff::Timestamp;
-use tailpost_base::config::syntax::template::{FieldConversion, Template, TemplatePart};
-use tailpost_base::model::time::time_format::TimeFormat;
+use tailpost_config::syntax::template::{FieldConversion, Template, TemplatePart};
+use tailpost_core::time::time_format::TimeFormat;
 
 use super::error::EventProblem;
 use super::field::FieldText;

@@ -7,8 +7,8 @@
 use std::ops::Range;
 
 use bytes::Bytes;
-use tailpost_base::config::syntax::template::FieldConversion;
-use tailpost_base::json;
+use tailpost_config::syntax::template::FieldConversion;
+use tailpost_json as json;
 
 use super::{CompiledTemplate, format_time};
 use crate::error::EventProblem;
@@ -129,7 +129,7 @@ fn write_json_escaped(out: &mut Vec<u8>, text: &str) {
 
 #[cfg(test)]
 mod tests {
-    use tailpost_base::model::row::ColumnKind::{Boolean, Integer, Json, Text};
+    use tailpost_core::row::ColumnKind::{Boolean, Integer, Json, Text};
 
     use super::*;
     use crate::tests::sample;

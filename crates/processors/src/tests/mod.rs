@@ -3,10 +3,10 @@
 pub(super) mod sample;
 
 use sample::*;
-use tailpost_base::config::pipeline::{ErrorPolicies, ErrorPolicy, OnUpdate};
-use tailpost_base::model::event::{ChangeOrigin, Operation, OversizedChange};
-use tailpost_base::model::position::{EventPosition, Lsn, PostgresEventPosition};
-use tailpost_base::model::row::ColumnKind;
+use tailpost_config::pipeline::{ErrorPolicies, ErrorPolicy, OnUpdate};
+use tailpost_core::event::{ChangeOrigin, Operation, OversizedChange};
+use tailpost_core::position::{EventPosition, Lsn, PostgresEventPosition};
+use tailpost_core::row::ColumnKind;
 
 use super::*;
 use crate::error::ProcessErrorKind;

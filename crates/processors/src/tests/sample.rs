@@ -3,16 +3,17 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use tailpost_base::config::pipeline::{
-    self, Envelope, HeaderEncoding, HeaderNames, JsonFieldEncoding, KeyEncoding, OmittedMembers, OnMissing, OnNull,
-    OnUpdate, OutboxColumns, PayloadEncoding, TopicRule,
+use tailpost_config::pipeline;
+use tailpost_config::pipeline::{
+    Envelope, HeaderEncoding, HeaderNames, JsonFieldEncoding, KeyEncoding, OmittedMembers, OnMissing, OnNull, OnUpdate,
+    OutboxColumns, PayloadEncoding, TopicRule,
 };
-use tailpost_base::config::syntax::pattern::OutboxPattern;
-use tailpost_base::config::syntax::template::Template;
-use tailpost_base::model::event::{Change, ChangeEvent, LogMessage, Operation, RowChange, SelectedAs};
-use tailpost_base::model::position::{EventPosition, Lsn, Partial, PostgresEventPosition};
-use tailpost_base::model::record::Record;
-use tailpost_base::model::row::{CellValue, Column, ColumnKind, Row, Table};
+use tailpost_config::syntax::pattern::OutboxPattern;
+use tailpost_config::syntax::template::Template;
+use tailpost_core::event::{Change, ChangeEvent, LogMessage, Operation, RowChange, SelectedAs};
+use tailpost_core::position::{EventPosition, Lsn, Partial, PostgresEventPosition};
+use tailpost_core::record::Record;
+use tailpost_core::row::{CellValue, Column, ColumnKind, Row, Table};
 
 use crate::error::ProcessErrorKind;
 use crate::{ProcessError, ProcessOutcome, ProcessorChain, SinkRecordSettings, SinkTarget};

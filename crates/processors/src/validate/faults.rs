@@ -2,7 +2,7 @@
 
 use jsonschema::error::ValidationErrorKind;
 use jsonschema::{ErrorIterator, ValidationError};
-use tailpost_io::encoding::is_named_by_schema;
+use tailpost_encoding::is_named_by_schema;
 
 /// The maximum number of schema violations in one message. A list can have a violation for each of its items.
 const MAX_FAULTS: usize = 3;

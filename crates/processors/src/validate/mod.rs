@@ -20,15 +20,17 @@ use jsonschema::Validator;
 use registry::RegistrySchemas;
 pub(super) use sequence::{SequenceFaults, SequenceRule};
 use serde_json::Value;
-use tailpost_base::config::payload_schemas::PayloadSchemas;
-use tailpost_base::config::pipeline::{self, OnMissingSchema, SchemaStorage};
-use tailpost_base::config::syntax::path::{self, EventPath};
-use tailpost_base::config::syntax::pattern::{OutboxPattern, PrefixPattern};
-use tailpost_base::config::syntax::schema_version::SchemaVersion;
-use tailpost_base::model::event::{ChangeEvent, Operation};
-use tailpost_io::clients::schema_registry::{
+use tailpost_clients::schema_registry::{
     RegistryAndFormat, RegistryAnswer, SchemaCache, SchemaRequest, SchemaSelector,
 };
+use tailpost_config::payload_schemas::PayloadSchemas;
+use tailpost_config::pipeline;
+use tailpost_config::pipeline::{OnMissingSchema, SchemaStorage};
+use tailpost_config::syntax::path;
+use tailpost_config::syntax::path::EventPath;
+use tailpost_config::syntax::pattern::{OutboxPattern, PrefixPattern};
+use tailpost_config::syntax::schema_version::SchemaVersion;
+use tailpost_core::event::{ChangeEvent, Operation};
 pub(super) use unique::{KeyConflicts, UniqueRule};
 
 use super::error::{EventProblem, PartialRecord};

@@ -1,7 +1,7 @@
 use bytes::Bytes;
 use proptest::prelude::*;
-use tailpost_base::model::event::{Change, ChangeOrigin, OversizedChange, SelectedAs};
-use tailpost_base::model::row::{CellValue as Cell, ColumnKind};
+use tailpost_core::event::{Change, ChangeOrigin, OversizedChange, SelectedAs};
+use tailpost_core::row::{CellValue as Cell, ColumnKind};
 
 use super::*;
 use crate::error::ProcessErrorKind;

@@ -5,9 +5,10 @@
 use std::sync::{Arc, Mutex, PoisonError};
 
 use sha2::{Digest, Sha256};
-use tailpost_base::config::pipeline::{self, BrokenRuleAction};
-use tailpost_base::model::position::EventPosition;
-use tailpost_io::stores::sequences::{SequenceNumbers, SharedSequenceNumbers};
+use tailpost_config::pipeline;
+use tailpost_config::pipeline::BrokenRuleAction;
+use tailpost_core::position::EventPosition;
+use tailpost_stores::sequences::{SequenceNumbers, SharedSequenceNumbers};
 
 use super::{field_text, rule_key};
 use crate::error::EventProblem;
@@ -107,7 +108,7 @@ fn payload_digest(payload: FieldValue<'_>) -> i64 {
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
-    use tailpost_base::model::position::{Lsn, PostgresEventPosition};
+    use tailpost_core::position::{Lsn, PostgresEventPosition};
 
     use super::*;
 

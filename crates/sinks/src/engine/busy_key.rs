@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use tailpost_base::model::record::OrderingKey;
-use tailpost_base::model::report::error_text::one_line_excerpt;
-use tailpost_base::status::{BusyKey, PipelineStatus};
+use tailpost_core::record::OrderingKey;
+use tailpost_core::report::error_text::one_line_excerpt;
+use tailpost_core::status::{BusyKey, PipelineStatus};
 use tokio::time::Instant;
 
 use super::ordering_queues::OrderingQueues;

@@ -1,10 +1,10 @@
 //! Counts the records that a target dropped as repeats, and warns about those that were not sent before.
 
-use tailpost_base::model::acks::Acks;
-use tailpost_base::model::record::{REPLAYED_AT, Record};
-use tailpost_base::model::report::error_text::one_line_excerpt;
-use tailpost_base::model::report::log_throttle::LogThrottle;
-use tailpost_base::status::PipelineStatus;
+use tailpost_core::acks::Acks;
+use tailpost_core::record::{REPLAYED_AT, Record};
+use tailpost_core::report::error_text::one_line_excerpt;
+use tailpost_core::report::log_throttle::LogThrottle;
+use tailpost_core::status::PipelineStatus;
 use tokio::time::Instant;
 
 use super::DeliveryJob;

@@ -7,8 +7,8 @@
 use std::collections::{HashMap, VecDeque};
 use std::mem;
 
-use tailpost_base::model::acks::Seq;
-use tailpost_base::model::record::{OrderingKey, Record, RetryOverrides};
+use tailpost_core::acks::Seq;
+use tailpost_core::record::{OrderingKey, Record, RetryOverrides};
 use tokio::time::Instant;
 
 use super::failure_counts::FailureCounts;
@@ -419,7 +419,7 @@ mod tests {
 
     use bytes::Bytes;
     use proptest::prelude::*;
-    use tailpost_base::model::record::EventMetadata;
+    use tailpost_core::record::EventMetadata;
 
     use super::*;
 

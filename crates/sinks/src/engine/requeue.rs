@@ -4,7 +4,7 @@
 
 use std::mem;
 
-use tailpost_base::model::record::OrderingKey;
+use tailpost_core::record::OrderingKey;
 
 use super::ordering_queues::{DeliveryJob, OrderingQueues};
 use super::verdict::{AttemptFailure, DeliveryVerdict};

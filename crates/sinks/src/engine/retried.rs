@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::SystemTime;
 
-use tailpost_base::model::acks::Seq;
-use tailpost_base::status::events::LISTED_EVENTS;
-use tailpost_base::status::{FailedAttempts, SinkRetry};
+use tailpost_core::acks::Seq;
+use tailpost_core::status::events::LISTED_EVENTS;
+use tailpost_core::status::{FailedAttempts, SinkRetry};
 
 /// The retry state of a failed job. The status shows the job that sorts first: a denied one, or the most tried one.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]

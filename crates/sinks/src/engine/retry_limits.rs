@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use tailpost_base::config::{BackoffConfig, RetryConfig};
-use tailpost_base::model::record::RetryOverrides;
+use tailpost_config::{BackoffConfig, RetryConfig};
+use tailpost_core::record::RetryOverrides;
 use tokio::time::Instant;
 
 use super::ordering_queues::{DeliveryJob, QueuedRecord};
@@ -41,7 +41,7 @@ fn merge_retry_overrides(sink: &RetryConfig, own: RetryOverrides) -> RetryConfig
 
 #[cfg(test)]
 mod tests {
-    use tailpost_io::clients::backoff::retry_delay;
+    use tailpost_clients::backoff::retry_delay;
 
     use super::*;
 

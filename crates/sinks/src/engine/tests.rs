@@ -4,9 +4,9 @@ use std::sync::Mutex;
 use std::time::Duration;
 
 use bytes::Bytes;
-use tailpost_base::model::acks::SharedAckState;
-use tailpost_base::model::delivery::{DeliveryErrorKind, RecordFault};
-use tailpost_base::model::record::{EventMetadata, OrderingKey};
+use tailpost_core::acks::SharedAckState;
+use tailpost_core::delivery::{DeliveryErrorKind, RecordFault};
+use tailpost_core::record::{EventMetadata, OrderingKey};
 
 use super::*;
 

@@ -3,9 +3,9 @@
 use std::fmt::Display;
 use std::time::Duration;
 
-use tailpost_base::model::delivery::{DeliveryError, DeliveryErrorKind, RecordFault};
-use tailpost_base::model::report::error_text::one_line_excerpt;
-use tailpost_base::status::RequiredAccess;
+use tailpost_core::delivery::{DeliveryError, DeliveryErrorKind, RecordFault};
+use tailpost_core::report::error_text::one_line_excerpt;
+use tailpost_core::status::RequiredAccess;
 
 /// The result of one attempt.
 #[derive(Debug, Clone, PartialEq, Eq)]

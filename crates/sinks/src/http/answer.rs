@@ -3,10 +3,10 @@
 use std::time::SystemTime;
 
 use reqwest::header::{HeaderMap, LOCATION};
-use tailpost_base::config;
-use tailpost_base::model::delivery::RecordFault;
-use tailpost_base::model::report::error_text::one_line_excerpt;
-use tailpost_io::clients::http::parse_retry_after;
+use tailpost_clients::http::parse_retry_after;
+use tailpost_config as config;
+use tailpost_core::delivery::RecordFault;
+use tailpost_core::report::error_text::one_line_excerpt;
 
 use crate::engine::{AttemptFailure, DeliveryVerdict};
 
@@ -112,7 +112,7 @@ mod tests {
     use std::time::{Duration, UNIX_EPOCH};
 
     use reqwest::header::{HeaderValue, RETRY_AFTER};
-    use tailpost_base::config::HttpStatusSet;
+    use tailpost_config::HttpStatusSet;
 
     use super::*;
 

@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use reqwest::Client;
 use rustls::ClientConfig;
-use tailpost_base::config;
-use tailpost_base::model::report::error_text::error_chain;
-use tailpost_io::clients::certificate_renewal::CertificateFileStamps;
-use tailpost_io::clients::http::{self, HttpClientError};
-use tailpost_io::clients::tls;
+use tailpost_clients::certificate_renewal::CertificateFileStamps;
+use tailpost_clients::http::HttpClientError;
+use tailpost_clients::{http, tls};
+use tailpost_config as config;
+use tailpost_core::report::error_text::error_chain;
 
 /// Idle connections are closed after this time, which is shorter than the timeout of most servers and load balancers.
 const IDLE: Duration = Duration::from_secs(30);

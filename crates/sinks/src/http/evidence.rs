@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use reqwest::RequestBuilder;
-use tailpost_io::clients::http::read_status_and_capped_body;
+use tailpost_clients::http::read_status_and_capped_body;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 

@@ -4,12 +4,12 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
 use reqwest::{Client, Url};
-use tailpost_base::config::HttpMethod;
-use tailpost_base::model::delivery::RecordFault;
-use tailpost_base::model::record::Record;
-use tailpost_base::model::report::error_text::error_chain;
-use tailpost_io::clients::http::read_body_up_to;
-use tailpost_io::clients::tls;
+use tailpost_clients::http::read_body_up_to;
+use tailpost_clients::tls;
+use tailpost_config::HttpMethod;
+use tailpost_core::delivery::RecordFault;
+use tailpost_core::record::Record;
+use tailpost_core::report::error_text::error_chain;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::answer::{StatusCodeRules, turn_409_refusal_into_retry};

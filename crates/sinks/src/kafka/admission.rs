@@ -2,11 +2,11 @@
 
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 use rdkafka::producer::Producer as _;
-use tailpost_base::model::acks::Seq;
-use tailpost_base::model::delivery::{DeliveryError, DeliveryErrorKind};
-use tailpost_base::model::record::Record;
-use tailpost_base::model::report::finding::Finding;
-use tailpost_io::clients::kafka::native::topic_handle::TopicHandle;
+use tailpost_clients::kafka::native::topic_handle::TopicHandle;
+use tailpost_core::acks::Seq;
+use tailpost_core::delivery::{DeliveryError, DeliveryErrorKind};
+use tailpost_core::record::Record;
+use tailpost_core::report::finding::Finding;
 
 use super::KafkaSink;
 use super::error::{missing_key_error, unknown_partition_error};

@@ -8,8 +8,8 @@ use rdkafka::ClientContext;
 use rdkafka::config::{ClientConfig, FromClientConfigAndContext};
 use rdkafka::error::KafkaError;
 use rdkafka::producer::{BaseProducer, DeliveryResult, Producer, ProducerContext, PurgeConfig};
-use tailpost_base::model::record::Record;
-use tailpost_io::clients::kafka::native::topic_handle::TopicHandle;
+use tailpost_clients::kafka::native::topic_handle::TopicHandle;
+use tailpost_core::record::Record;
 
 struct BenchContext;
 

@@ -4,8 +4,8 @@ use std::io::{self, Write};
 
 use bytes::Bytes;
 use flate2::write::GzEncoder;
-use tailpost_base::config;
-use tailpost_base::model::record::Record;
+use tailpost_config as config;
+use tailpost_core::record::Record;
 
 use super::client::configured_client_property;
 use super::size::single_record_batch_bytes;

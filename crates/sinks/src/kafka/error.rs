@@ -1,12 +1,12 @@
 //! Classifies Kafka's errors by their effect on a record, a topic or the pipeline.
 
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
-use tailpost_base::config;
-use tailpost_base::model::delivery::{DeliveryError, DeliveryErrorKind, RecordFault};
-use tailpost_base::model::report::plural::count_of;
-use tailpost_io::clients::kafka::provider::KafkaProvider;
-use tailpost_io::clients::kafka::remedies::{advice_for_rejection, explain_client_error};
-use tailpost_io::clients::kafka::transaction::{TransactionError, TransactionErrorKind, is_fenced};
+use tailpost_clients::kafka::provider::KafkaProvider;
+use tailpost_clients::kafka::remedies::{advice_for_rejection, explain_client_error};
+use tailpost_clients::kafka::transaction::{TransactionError, TransactionErrorKind, is_fenced};
+use tailpost_config as config;
+use tailpost_core::delivery::{DeliveryError, DeliveryErrorKind, RecordFault};
+use tailpost_core::report::plural::count_of;
 
 /// Why the sink ended.
 #[derive(Debug, thiserror::Error)]

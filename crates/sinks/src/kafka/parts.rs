@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
-use tailpost_base::config;
-use tailpost_base::config::{CheckpointConfig, ErrorPolicy, Pipeline, ProcessorConfig};
-use tailpost_io::stores::checkpoints::CheckpointOwner;
+use tailpost_config as config;
+use tailpost_config::{CheckpointConfig, ErrorPolicy, Pipeline, ProcessorConfig};
+use tailpost_stores::checkpoints::CheckpointOwner;
 
 use super::client::transaction_timeout;
 use super::exactly_once::budget::TransactionBudget;

@@ -7,8 +7,8 @@
 use std::time::Duration;
 
 use rdkafka::error::KafkaError;
-use tailpost_base::model::record::Record;
-use tailpost_io::clients::kafka::transaction::TransactionError;
+use tailpost_clients::kafka::transaction::TransactionError;
+use tailpost_core::record::Record;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 

@@ -9,7 +9,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use rdkafka::producer::Producer as _;
-use tailpost_io::clients::kafka::native::queue::{NativeQueue, SignalPipe, SignallingQueue};
+use tailpost_clients::kafka::native::queue::{NativeQueue, SignalPipe, SignallingQueue};
 use tokio::net::unix::pipe;
 
 use super::producer::SharedProducer;
@@ -95,9 +95,9 @@ mod tests {
     use std::sync::Arc;
 
     use rdkafka::producer::{BaseRecord, PurgeConfig};
-    use tailpost_base::config;
-    use tailpost_base::model::acks::{Acks, Seq, SharedAckState};
-    use tailpost_base::status::PipelineStatus;
+    use tailpost_config as config;
+    use tailpost_core::acks::{Acks, Seq, SharedAckState};
+    use tailpost_core::status::PipelineStatus;
 
     use super::super::producer::ProducerSettings;
     use super::*;

@@ -3,10 +3,10 @@
 //! A broker does not refuse a larger request: it closes the connection, and the client tries again for ever. That looks like an
 //! outage, and an outage must not cost an event. So a record is judged by its size before it is sent, never by a broken connection.
 
-use tailpost_base::config;
-use tailpost_io::clients::kafka::admin::KafkaAdmin;
-use tailpost_io::clients::kafka::provider::KafkaProvider;
-use tailpost_io::clients::kafka::settings::{KafkaSettings, SettingsResource, fetch_settings};
+use tailpost_clients::kafka::admin::KafkaAdmin;
+use tailpost_clients::kafka::provider::KafkaProvider;
+use tailpost_clients::kafka::settings::{KafkaSettings, SettingsResource, fetch_settings};
+use tailpost_config as config;
 
 use super::client::configured_client_property;
 

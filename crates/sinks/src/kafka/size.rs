@@ -1,9 +1,9 @@
 //! Decides before a record is sent whether its topic and the brokers take its size. One record over the limit would fail
 //! every record in its batch.
 
-use tailpost_base::config;
-use tailpost_base::model::delivery::{DeliveryError, DeliveryErrorKind, RecordFault};
-use tailpost_base::model::record::Record;
+use tailpost_config as config;
+use tailpost_core::delivery::{DeliveryError, DeliveryErrorKind, RecordFault};
+use tailpost_core::record::Record;
 use tokio::task::JoinHandle;
 
 use super::client::{SinkProducerContext, configured_client_property};

@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use tailpost_base::config::pipeline::KeyHash;
-use tailpost_base::model::record::Record;
-use tailpost_io::clients::kafka::metadata::TopicPartitions;
-use tailpost_io::clients::kafka::native::calls::partition_for_key;
-use tailpost_io::clients::kafka::native::topic_handle::TopicHandle;
+use tailpost_clients::kafka::metadata::TopicPartitions;
+use tailpost_clients::kafka::native::calls::partition_for_key;
+use tailpost_clients::kafka::native::topic_handle::TopicHandle;
+use tailpost_config::pipeline::KeyHash;
+use tailpost_core::record::Record;
 
 /// The main producer's way to one topic.
 pub(super) struct TopicWriter {

@@ -6,9 +6,9 @@
 use std::sync::Arc;
 
 use rdkafka::producer::Producer as _;
-use tailpost_base::model::acks::{Acks, SharedAckState};
-use tailpost_base::model::delivery::DeliveryError;
-use tailpost_base::model::record::Record;
+use tailpost_core::acks::{Acks, SharedAckState};
+use tailpost_core::delivery::DeliveryError;
+use tailpost_core::record::Record;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::KafkaSink;

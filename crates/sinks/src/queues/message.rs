@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 use percent_encoding::{AsciiSet, CONTROLS, percent_encode};
-use tailpost_base::model::record::Record;
+use tailpost_core::record::Record;
 
 const ENCODED: &AsciiSet = &CONTROLS.add(b'%');
 

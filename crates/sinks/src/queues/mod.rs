@@ -15,11 +15,11 @@ use std::time::Duration;
 
 pub(super) use nats::build_headers as build_nats_headers;
 pub(super) use redis::{ABSENT as ABSENT_IN_REDIS, RedisExactlyOnceSink, RedisTransactionParts, StreamsToTrim};
-use tailpost_base::config::{AwsService, Pipeline, QueueConfig, QueueTarget};
-use tailpost_base::model::acks::Acks;
-use tailpost_base::model::record::Record;
-use tailpost_base::model::report::finding::{Finding, FindingLevel};
-use tailpost_base::status::PipelineStatus;
+use tailpost_config::{AwsService, Pipeline, QueueConfig, QueueTarget};
+use tailpost_core::acks::Acks;
+use tailpost_core::record::Record;
+use tailpost_core::report::finding::{Finding, FindingLevel};
+use tailpost_core::status::PipelineStatus;
 use tokio::time::timeout;
 
 use super::engine::{BatchLimits, BatchTopics, ConcurrencyLimit, EngineSettings, EngineSink, RecordsPerKey};

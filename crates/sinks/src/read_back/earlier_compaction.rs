@@ -11,8 +11,8 @@ use std::time::Instant;
 use rdkafka::consumer::{Consumer, ConsumerContext};
 use rdkafka::error::KafkaError;
 use rdkafka::{ClientContext, Offset, Statistics, TopicPartitionList};
-use tailpost_base::config::KafkaConfig;
-use tailpost_io::clients::kafka::consumer::{QuietTopicContext, create_consumer_with_context};
+use tailpost_clients::kafka::consumer::{QuietTopicContext, create_consumer_with_context};
+use tailpost_config::KafkaConfig;
 
 use super::PATIENCE;
 use super::kafka::{POLL, SMALL_FETCHES};

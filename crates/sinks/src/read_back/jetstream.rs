@@ -10,10 +10,10 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use futures_util::future::try_join_all;
 use jiff::Timestamp;
-use tailpost_base::config::NatsConfig;
-use tailpost_base::model::delivery::DeliveryError;
-use tailpost_base::model::record::{Header, HeaderList, Record};
-use tailpost_io::clients::nats::{NatsConnection, StreamMessage};
+use tailpost_clients::nats::{NatsConnection, StreamMessage};
+use tailpost_config::NatsConfig;
+use tailpost_core::delivery::DeliveryError;
+use tailpost_core::record::{Header, HeaderList, Record};
 
 use super::{
     RecordCallback, RecordPlace, StartTimeByTopic, UnverifiableCause, UnverifiableRange, UnverifiableRangesByTopic,

@@ -9,15 +9,15 @@ use rdkafka::consumer::Consumer;
 use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode};
 use rdkafka::message::Message;
 use rdkafka::topic_partition_list::{Offset, TopicPartitionList};
-use tailpost_base::config::{KafkaConfig, Pipeline, ProcessorConfig};
-use tailpost_base::model::delivery::DeliveryError;
-use tailpost_base::model::record::{REPLAYED_AT, Record};
-use tailpost_io::clients::kafka::admin::KafkaAdmin;
-use tailpost_io::clients::kafka::consumer::{PartitionConsumer, create_consumer, is_transient, record_from_message};
-use tailpost_io::clients::kafka::metadata::{REQUEST, first_broker_id, retry_until_leader_answers};
-use tailpost_io::clients::kafka::native::calls::partition_for_key;
-use tailpost_io::clients::kafka::remedies::explain_client_error;
-use tailpost_io::clients::kafka::settings::{SettingsResource, fetch_settings};
+use tailpost_clients::kafka::admin::KafkaAdmin;
+use tailpost_clients::kafka::consumer::{PartitionConsumer, create_consumer, is_transient, record_from_message};
+use tailpost_clients::kafka::metadata::{REQUEST, first_broker_id, retry_until_leader_answers};
+use tailpost_clients::kafka::native::calls::partition_for_key;
+use tailpost_clients::kafka::remedies::explain_client_error;
+use tailpost_clients::kafka::settings::{SettingsResource, fetch_settings};
+use tailpost_config::{KafkaConfig, Pipeline, ProcessorConfig};
+use tailpost_core::delivery::DeliveryError;
+use tailpost_core::record::{REPLAYED_AT, Record};
 
 use super::earlier_compaction::{TopicAndPartition, find_partitions_with_removed_records};
 use super::{

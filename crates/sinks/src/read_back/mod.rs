@@ -16,9 +16,9 @@ use futures_util::future::{BoxFuture, LocalBoxFuture};
 use jetstream::JetstreamReader;
 use kafka::KafkaReader;
 pub use newest_records::{NewerIf, NewestRecordsByKey};
-use tailpost_base::config::{Pipeline, QueueTarget, SinkConfig};
-use tailpost_base::model::delivery::DeliveryError;
-use tailpost_base::model::record::Record;
+use tailpost_config::{Pipeline, QueueTarget, SinkConfig};
+use tailpost_core::delivery::DeliveryError;
+use tailpost_core::record::Record;
 use tokio::task::block_in_place;
 pub use topic_sample::{TopicSample, TopicSampler};
 

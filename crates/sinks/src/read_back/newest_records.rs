@@ -4,8 +4,8 @@ use std::collections::HashMap;
 use std::hash::BuildHasher;
 use std::sync::Arc;
 
-use tailpost_base::config::Pipeline;
-use tailpost_base::model::record::Record;
+use tailpost_config::Pipeline;
+use tailpost_core::record::Record;
 use tokio::task::block_in_place;
 
 use super::ReadPurpose;

@@ -5,10 +5,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use redis::{Cmd, FromRedisValue, Value, cmd};
-use tailpost_base::config::{RedisConfig, RedisEntry};
-use tailpost_base::model::delivery::DeliveryError;
-use tailpost_base::model::record::{Header, Record};
-use tailpost_io::clients::redis::{RedisConnection, RedisNodes, reply_text};
+use tailpost_clients::redis::{RedisConnection, RedisNodes, reply_text};
+use tailpost_config::{RedisConfig, RedisEntry};
+use tailpost_core::delivery::DeliveryError;
+use tailpost_core::record::{Header, Record};
 use tokio::time::timeout;
 
 use super::{

@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-use tailpost_base::config::{KafkaConfig, Pipeline};
-use tailpost_base::model::delivery::DeliveryError;
-use tailpost_base::model::record::Record;
+use tailpost_config::{KafkaConfig, Pipeline};
+use tailpost_core::delivery::DeliveryError;
+use tailpost_core::record::Record;
 use tokio::task::block_in_place;
 
 use super::ReadPurpose;

@@ -5,10 +5,10 @@ use base64::engine::general_purpose::STANDARD;
 use openssl::symm::{Cipher, decrypt_aead, encrypt_aead};
 use secrecy::ExposeSecret;
 use sha2::{Digest, Sha256};
-use tailpost_base::config::ProcessorConfig;
-use tailpost_base::config::pipeline::{MaskAction, MaskConfig};
-use tailpost_base::config::syntax::path::PathStep;
-use tailpost_base::model::row::Table;
+use tailpost_config::ProcessorConfig;
+use tailpost_config::pipeline::{MaskAction, MaskConfig};
+use tailpost_config::syntax::path::PathStep;
+use tailpost_core::row::Table;
 
 const NONCE_BYTES: usize = 12;
 const TAG_BYTES: usize = 16;

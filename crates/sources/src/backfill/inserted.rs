@@ -3,8 +3,8 @@
 
 use rusqlite::Connection;
 use sha2::{Digest, Sha256};
-use tailpost_base::model::position::RowIdentity;
-use tailpost_base::model::row::CellValue;
+use tailpost_core::position::RowIdentity;
+use tailpost_core::row::CellValue;
 
 use super::temporary_database::open_temporary_database;
 use crate::TableError;

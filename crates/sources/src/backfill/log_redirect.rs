@@ -3,9 +3,9 @@
 use std::mem;
 use std::sync::Arc;
 
-use tailpost_base::model::batch::LogBatch;
-use tailpost_base::model::position::{BackfillPosition, BackfillScope, Position};
-use tailpost_base::model::scope::Scope;
+use tailpost_core::batch::LogBatch;
+use tailpost_core::position::{BackfillPosition, BackfillScope, Position};
+use tailpost_core::scope::Scope;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 

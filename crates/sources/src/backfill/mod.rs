@@ -33,9 +33,9 @@ pub(crate) use refill::preflight::{check_halt, check_refill};
 pub(crate) use refill::{BeforeHalt, DecidedRefill, GapResponse, respond_to_halt};
 pub use replay::RowReplay;
 pub(crate) use start_decision::ExistingRowsDecision;
-use tailpost_base::model::batch::LogBatch;
-use tailpost_base::model::position::{BackfillPosition, Position};
-use tailpost_base::model::skip::SkipCounts;
+use tailpost_core::batch::LogBatch;
+use tailpost_core::position::{BackfillPosition, Position};
+use tailpost_core::skip::SkipCounts;
 use tokio::sync::oneshot;
 
 use crate::preparation::report_work_to;

@@ -1,7 +1,7 @@
 //! The purpose and the settings of a backfill, whatever its database.
 
-use tailpost_base::config::{BackfillConfig, NamePattern, Pipeline, SourceConfig};
-use tailpost_base::model::position::{BackfillScope, RowsBeforeGap};
+use tailpost_config::{BackfillConfig, NamePattern, Pipeline, SourceConfig};
+use tailpost_core::position::{BackfillScope, RowsBeforeGap};
 
 use super::replay::RowReplay;
 

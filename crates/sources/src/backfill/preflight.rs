@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use tailpost_base::config::Pipeline;
-use tailpost_base::model::position::{BackfillScope, Position, TableCursor};
-use tailpost_base::model::report::error_text::error_chain;
-use tailpost_base::model::report::finding::Finding;
+use tailpost_config::Pipeline;
+use tailpost_core::position::{BackfillScope, Position, TableCursor};
+use tailpost_core::report::error_text::error_chain;
+use tailpost_core::report::finding::Finding;
 
 use super::ExistingRowsDecision;
 use super::plan::{BackfillPlan, BackfillPurpose};

@@ -1,7 +1,7 @@
 //! The settings and the findings of a replay from stored rows.
 
-use tailpost_base::config::BackfillConfig;
-use tailpost_base::model::position::{OutboxHistory, RowIdentity};
+use tailpost_config::BackfillConfig;
+use tailpost_core::position::{OutboxHistory, RowIdentity};
 
 use crate::TimeRange;
 use crate::replay::{PublishHistory, SharedReplayFindings};

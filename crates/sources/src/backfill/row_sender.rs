@@ -5,11 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use jiff::Timestamp;
-use tailpost_base::model::batch::LogBatch;
-use tailpost_base::model::event::{Change, ChangeEvent, SelectedAs};
-use tailpost_base::model::position::{
-    BackfillPosition, BackfilledRow, EventPosition, Position, RowIdentity, TableCursor,
-};
+use tailpost_core::batch::LogBatch;
+use tailpost_core::event::{Change, ChangeEvent, SelectedAs};
+use tailpost_core::position::{BackfillPosition, BackfilledRow, EventPosition, Position, RowIdentity, TableCursor};
 use tokio::time::{Instant, timeout};
 
 use super::inserted::InsertedRows;
@@ -318,8 +316,8 @@ mod tests {
     use std::sync::Mutex;
 
     use async_trait::async_trait;
-    use tailpost_base::model::event::{ChangeOrigin, OversizedChange};
-    use tailpost_base::model::position::{Lsn, PostgresPosition};
+    use tailpost_core::event::{ChangeOrigin, OversizedChange};
+    use tailpost_core::position::{Lsn, PostgresPosition};
     use tokio::sync::mpsc;
     use tokio::time::sleep;
 

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use tailpost_base::model::event::{ChangeEvent, SelectedAs};
-use tailpost_base::model::report::error_text::error_chain;
-use tailpost_base::model::row::Table;
+use tailpost_core::event::{ChangeEvent, SelectedAs};
+use tailpost_core::report::error_text::error_chain;
+use tailpost_core::row::Table;
 
 use crate::SourceError;
 

@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use tailpost_base::config::ExistingRows;
-use tailpost_base::model::position::{BackfillPosition, BackfillScope, Position};
-use tailpost_base::model::row::{NameCase, Table};
-use tailpost_base::model::scope::Scope;
+use tailpost_config::ExistingRows;
+use tailpost_core::position::{BackfillPosition, BackfillScope, Position};
+use tailpost_core::row::{NameCase, Table};
+use tailpost_core::scope::Scope;
 
 use super::plan::{BackfillPlan, BackfillPurpose};
 use crate::RecoveryOverride;

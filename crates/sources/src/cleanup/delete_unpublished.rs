@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use jiff::Timestamp;
-use tailpost_base::model::receipt::RowTimes;
-use tailpost_base::model::report::error_text::error_chain;
+use tailpost_core::receipt::RowTimes;
+use tailpost_core::report::error_text::error_chain;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 

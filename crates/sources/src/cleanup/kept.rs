@@ -5,12 +5,12 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use futures_util::future::BoxFuture;
 use jiff::Timestamp;
-use tailpost_base::model::batch::LogBatch;
-use tailpost_base::model::position::{Position, ReaderIdentity};
-use tailpost_base::model::receipt::{DeliveryReceipt, RowFingerprint, RowTimes};
-use tailpost_base::model::report::error_text::error_chain;
-use tailpost_base::model::report::plural::{agree, count_of};
-use tailpost_base::status::KeptRows;
+use tailpost_core::batch::LogBatch;
+use tailpost_core::position::{Position, ReaderIdentity};
+use tailpost_core::receipt::{DeliveryReceipt, RowFingerprint, RowTimes};
+use tailpost_core::report::error_text::error_chain;
+use tailpost_core::report::plural::{agree, count_of};
+use tailpost_core::status::KeptRows;
 use tokio_util::sync::CancellationToken;
 
 use super::replayed_rows::{ReplayedRowsError, ReplayedRowsFile, ReplayedSink, UnsentRowCounts};

@@ -27,20 +27,18 @@ pub(crate) use preflight::check_cleanup;
 pub(super) use receipts::RowFingerprinter;
 pub use replayed_rows::{ReplayedRowsError, ReplayedRowsFile, ReplayedSink, UnsentRowCounts};
 use table::TableToClean;
-use tailpost_base::config::{CleanupConfig, Pipeline, SourceConfig};
-use tailpost_base::model::position::Position;
-use tailpost_base::model::receipt::SchemaStamp;
-use tailpost_base::model::report::error_text::{error_chain, one_line_excerpt};
-use tailpost_base::status::RequiredAccess;
-use tailpost_base::status::{PipelineStatus, State};
-use tailpost_io::clients::schema_registry::SchemaIdConfirmer;
-use tailpost_io::stores::delivered::{DeliveryNote, DeliveryNotes, NoteId};
+use tailpost_clients::schema_registry::SchemaIdConfirmer;
+use tailpost_config::{CleanupConfig, Pipeline, SourceConfig};
+use tailpost_core::position::Position;
+use tailpost_core::receipt::SchemaStamp;
+use tailpost_core::report::error_text::{error_chain, one_line_excerpt};
+use tailpost_core::status::{PipelineStatus, RequiredAccess, State};
+use tailpost_stores::delivered::{DeliveryNote, DeliveryNotes, NoteId};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep};
 
 use super::SourceError;
-use crate::sql::SqlDatabase;
-use crate::sql::{TableConnection, TableError};
+use crate::sql::{SqlDatabase, TableConnection, TableError};
 
 const SHORTEST_PAUSE: Duration = Duration::from_secs(1);
 const LONGEST_PAUSE: Duration = Duration::from_secs(60);

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use tailpost_base::model::report::plural::{agree, count_of};
+use tailpost_core::report::plural::{agree, count_of};
 use tokio::time::Instant;
 
 use super::table::TableToClean;

@@ -1,13 +1,12 @@
 //! Checks that the clean-up can find and delete old rows, without deleting any.
 
-use tailpost_base::config::{CleanupConfig, CommitPolicy, Pipeline, ProcessorConfig};
-use tailpost_base::model::report::error_text::error_chain;
-use tailpost_base::model::report::finding::Finding;
+use tailpost_config::{CleanupConfig, CommitPolicy, Pipeline, ProcessorConfig};
+use tailpost_core::report::error_text::error_chain;
+use tailpost_core::report::finding::Finding;
 
 use super::table::TableToClean;
 use super::timestamp_ago;
-use crate::sql::SqlDatabase;
-use crate::sql::{TableConnection, TableError};
+use crate::sql::{SqlDatabase, TableConnection, TableError};
 use crate::table_progress::with_progress;
 use crate::{SourceError, layouts};
 

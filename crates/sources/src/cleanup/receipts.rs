@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
-use tailpost_base::config::OutboxFields;
-use tailpost_base::config::pipeline::find_column;
-use tailpost_base::model::batch::LogBatch;
-use tailpost_base::model::event::{ChangeEvent, SelectedAs};
-use tailpost_base::model::receipt::{DeliveryReceipt, PrintedTable, RowFingerprint, RowTimes};
-use tailpost_base::model::row::{CellValue, Table};
-use tailpost_base::model::time::time_format::EarliestTime;
+use tailpost_config::OutboxFields;
+use tailpost_config::pipeline::find_column;
+use tailpost_core::batch::LogBatch;
+use tailpost_core::event::{ChangeEvent, SelectedAs};
+use tailpost_core::receipt::{DeliveryReceipt, PrintedTable, RowFingerprint, RowTimes};
+use tailpost_core::row::{CellValue, Table};
+use tailpost_core::time::time_format::EarliestTime;
 
 use crate::layouts;
 

@@ -9,12 +9,12 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use rusqlite::{Connection, params};
-use tailpost_base::config::{Pipeline, SinkConfig};
-use tailpost_base::model::receipt::{DeliveryReceipt, RowDigest, SchemaStamps};
-use tailpost_base::model::report::error_text::error_chain;
-use tailpost_base::model::report::shell::quote_for_shell;
-use tailpost_io::stores::delivered::DeliveryNote;
-use tailpost_io::stores::state_files::StateFileKind;
+use tailpost_config::{Pipeline, SinkConfig};
+use tailpost_core::receipt::{DeliveryReceipt, RowDigest, SchemaStamps};
+use tailpost_core::report::error_text::error_chain;
+use tailpost_core::report::shell::quote_for_shell;
+use tailpost_stores::delivered::DeliveryNote;
+use tailpost_stores::state_files::StateFileKind;
 use tokio::sync::mpsc;
 
 use super::kept::run_blocking;

@@ -4,9 +4,9 @@ use std::collections::HashSet;
 use std::time::Duration;
 
 use jiff::Timestamp;
-use tailpost_base::model::receipt::{RowFingerprint, RowTimes};
-use tailpost_base::model::row::NameCase;
-use tailpost_io::stores::delivered::{DeliveryNote, NoteId, NoteSection};
+use tailpost_core::receipt::{RowFingerprint, RowTimes};
+use tailpost_core::row::NameCase;
+use tailpost_stores::delivered::{DeliveryNote, NoteId, NoteSection};
 use tokio::time::Instant;
 
 use super::receipts::FingerprintColumns;

@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use jiff::Timestamp;
-use tailpost_base::config::{CleanupConfig, OutboxFields, SourceConfig};
-use tailpost_base::model::event::SelectedAs;
-use tailpost_base::model::receipt::RowFingerprint;
-use tailpost_base::model::row::CellValue;
+use tailpost_config::{CleanupConfig, OutboxFields, SourceConfig};
+use tailpost_core::event::SelectedAs;
+use tailpost_core::receipt::RowFingerprint;
+use tailpost_core::row::CellValue;
 use tokio::time::{Instant, sleep_until};
 
 use super::receipts::FingerprintColumns;

@@ -4,7 +4,7 @@
 //! through the log has its note. Only then are the notes subtracted.
 
 use rusqlite::{Connection, params};
-use tailpost_base::model::receipt::RowFingerprint;
+use tailpost_core::receipt::RowFingerprint;
 
 use super::table::{FoundRow, ScanPosition, TableToClean};
 use super::{CleanupContext, table_index};

@@ -1,7 +1,7 @@
 //! A position that an operator gives with `tailpost position`.
 
-use tailpost_base::config::MysqlStart;
-use tailpost_base::model::position::{ClusterTime, LogPosition, Lsn, Position};
+use tailpost_config::MysqlStart;
+use tailpost_core::position::{ClusterTime, LogPosition, Lsn, Position};
 
 use crate::SourceError;
 

@@ -1,10 +1,10 @@
 //! The things that a pipeline has left in its source's database.
 
 use async_trait::async_trait;
-use tailpost_base::config::Pipeline;
-use tailpost_base::model::position::Position;
-use tailpost_base::model::report::leftover::Leftover;
-use tailpost_io::stores::marks::EarlierRunMark;
+use tailpost_config::Pipeline;
+use tailpost_core::position::Position;
+use tailpost_core::report::leftover::Leftover;
+use tailpost_stores::marks::EarlierRunMark;
 
 use crate::{PipelineIdentity, SourceError};
 

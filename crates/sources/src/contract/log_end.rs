@@ -1,6 +1,6 @@
 //! The end of a log, in a form that can be compared with a position.
 
-use tailpost_base::model::position::{ClusterTime, LogCoordinates, Lsn, Position, ServerIdentity};
+use tailpost_core::position::{ClusterTime, LogCoordinates, Lsn, Position, ServerIdentity};
 
 /// A place in the log. Every transaction that a connection has seen so far is before it.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -24,12 +24,12 @@ pub use leftovers::{DatabaseLeftovers, DatabaseRemovalStep, NeighbourPipeline, O
 pub use log_end::LogEnd;
 pub(crate) use requests::StreamRequest;
 pub use requests::{AcceptedGapEnd, FirstStart, ReplayableLog, TemporaryReaderStart};
-use tailpost_base::config::SourceConfig;
-use tailpost_base::config::test_file::{TestRow, TestTable};
-use tailpost_base::model::event::Change;
-use tailpost_base::model::position::{DatabaseKind, FirstRun, Position, RowIdentity};
-use tailpost_base::model::report::finding::Finding;
-use tailpost_base::status::OutboxSize;
+use tailpost_config::SourceConfig;
+use tailpost_config::test_file::{TestRow, TestTable};
+use tailpost_core::event::Change;
+use tailpost_core::position::{DatabaseKind, FirstRun, Position, RowIdentity};
+use tailpost_core::report::finding::Finding;
+use tailpost_core::status::OutboxSize;
 
 use crate::backfill::BackfillPlan;
 use crate::backfill::log_redirect::BackfillChannels;

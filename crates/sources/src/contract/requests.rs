@@ -2,10 +2,10 @@
 
 use std::sync::{Arc, OnceLock};
 
-use tailpost_base::model::event::{SelectedAs, UnreadableReason};
-use tailpost_base::model::position::{BinlogCoordinates, ClusterTime};
-use tailpost_base::model::report::finding::FindingLevel;
-use tailpost_io::stores::checkpoints::lock::CheckpointLock;
+use tailpost_core::event::{SelectedAs, UnreadableReason};
+use tailpost_core::position::{BinlogCoordinates, ClusterTime};
+use tailpost_core::report::finding::FindingLevel;
+use tailpost_stores::checkpoints::lock::CheckpointLock;
 
 use crate::{PipelineIdentity, SourceOptions, TableCoverageReport};
 

@@ -6,8 +6,8 @@ use std::future::pending;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use tailpost_base::config::{BackfillConfig, Pipeline};
-use tailpost_base::model::position::Position;
+use tailpost_config::{BackfillConfig, Pipeline};
+use tailpost_core::position::Position;
 use tokio::time::{Instant, sleep_until};
 
 use super::{DevSlot, OwnershipEvidence, SlotDatabase, SourceFactory};

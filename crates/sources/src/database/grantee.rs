@@ -2,9 +2,9 @@
 //!
 //! An error does not know the account. It writes one of the phrases in this file instead.
 
-use tailpost_base::config::SourceConfig;
-use tailpost_base::model::report::diagnosis::Diagnosis;
-use tailpost_base::model::report::finding::Finding;
+use tailpost_config::SourceConfig;
+use tailpost_core::report::diagnosis::Diagnosis;
+use tailpost_core::report::finding::Finding;
 
 /// Each phrase, with the SQL that comes before the account.
 const PHRASES: [(&str, &str); 2] = [(" to the DSN's user", " TO"), ("ALTER ROLE ...", "ALTER ROLE")];

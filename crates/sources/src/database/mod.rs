@@ -13,10 +13,10 @@ use futures_util::future::BoxFuture;
 pub use grantee::insert_db_user_into_advice;
 pub use shown_position::position_display_fields;
 pub use source_factory::SourceFactory;
-use tailpost_base::config::dsn::DatabaseDsn;
-use tailpost_base::config::{Pipeline, SourceConfig};
-use tailpost_base::model::report::finding::{Finding, FindingLevel};
-use tailpost_base::status::PipelineStatus;
+use tailpost_config::dsn::DatabaseDsn;
+use tailpost_config::{Pipeline, SourceConfig};
+use tailpost_core::report::finding::{Finding, FindingLevel};
+use tailpost_core::status::PipelineStatus;
 
 use crate::cleanup::{self, CleanupContext};
 use crate::contract::Source;

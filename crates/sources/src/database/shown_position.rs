@@ -1,8 +1,6 @@
 //! Describes a position for `tailpost position show`.
 
-use tailpost_base::model::position::{
-    LogPosition, MongodbPosition, MysqlBase, MysqlPosition, Position, PostgresPosition,
-};
+use tailpost_core::position::{LogPosition, MongodbPosition, MysqlBase, MysqlPosition, Position, PostgresPosition};
 
 /// Each fact about the position's place in the log, with its label.
 pub fn position_display_fields(position: &Position) -> Vec<(&'static str, String)> {
@@ -85,7 +83,7 @@ fn mysql_display_fields(position: &MysqlPosition) -> Vec<(&'static str, String)>
 
 #[cfg(test)]
 mod tests {
-    use tailpost_base::model::position::{BinlogCoordinates, ByFile, Lsn, Partial, ServerIdentity};
+    use tailpost_core::position::{BinlogCoordinates, ByFile, Lsn, Partial, ServerIdentity};
 
     use super::*;
 

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
-use tailpost_base::config::SourceConfig;
-use tailpost_io::stores::checkpoints::lock::CheckpointLock;
+use tailpost_config::SourceConfig;
+use tailpost_stores::checkpoints::lock::CheckpointLock;
 
 use super::source_of;
 use crate::backfill::{

@@ -3,7 +3,7 @@
 mod table;
 
 pub use table::{FoundColumn, FoundTable, RowGroup, StoredType};
-use tailpost_base::model::position::{BinlogCoordinates, ClusterTime};
+use tailpost_core::position::{BinlogCoordinates, ClusterTime};
 
 /// The message prefix or the table's name of a new outbox.
 pub(super) const NEW_OUTBOX: &str = "outbox";

@@ -10,9 +10,9 @@ use std::error::Error;
 pub(crate) use fault::GapKind;
 pub use fault::{Fault, RecoveryAction};
 pub(crate) use table::TableError;
-use tailpost_base::model::position::RecoveryFlag;
-use tailpost_base::model::report::diagnosis::Diagnosis;
-use tailpost_base::model::report::error_text::error_chain;
+use tailpost_core::position::RecoveryFlag;
+use tailpost_core::report::diagnosis::Diagnosis;
+use tailpost_core::report::error_text::error_chain;
 pub(crate) use ways_out::{WayKind, WaysOut};
 
 use crate::OwnershipError;

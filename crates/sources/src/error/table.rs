@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use tailpost_base::model::delivery::DeliveryError;
-use tailpost_base::model::report::plural::{agree, count_of};
-use tailpost_io::clients::schema_registry::RegistryError;
+use tailpost_clients::schema_registry::RegistryError;
+use tailpost_core::delivery::DeliveryError;
+use tailpost_core::report::plural::{agree, count_of};
 
 use super::{Fault, RecoveryAction, SourceError, WaysOut};
 

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use tailpost_base::model::position::RecoveryFlag;
+use tailpost_core::position::RecoveryFlag;
 
 /// The flags that give events up. A halt that offers both prefers the first.
 const LOSSY_FLAGS: [RecoveryFlag; 2] = [RecoveryFlag::AcceptGap, RecoveryFlag::FromSlot];

@@ -8,9 +8,9 @@ use bytes::Bytes;
 use percent_encoding::percent_decode_str;
 use serde::Deserialize;
 use serde_json::value::{RawValue, to_raw_value};
-use tailpost_base::config::TableLayout;
-use tailpost_base::config::pipeline::find_column;
-use tailpost_base::model::row::CellValue;
+use tailpost_config::TableLayout;
+use tailpost_config::pipeline::find_column;
+use tailpost_core::row::CellValue;
 
 use super::message::{
     LayoutError, LibraryHeaders, LibraryMessage, LibraryRow, header_text, json_string_member, parse_headers,

@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use serde_json::{Map, Value as Json};
-use tailpost_base::config::TableLayout;
-use tailpost_base::config::pipeline::find_column;
-use tailpost_base::json;
-use tailpost_base::model::row::{CellValue, Column, ColumnKind, Row, Table};
+use tailpost_config::TableLayout;
+use tailpost_config::pipeline::find_column;
+use tailpost_core::row::{CellValue, Column, ColumnKind, Row, Table};
+use tailpost_json as json;
 
 /// Why a row holds no message that can be sent. No text has a value from the row.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]

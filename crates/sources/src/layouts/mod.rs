@@ -10,12 +10,12 @@ mod wolverine;
 use std::sync::Arc;
 
 use message::{LayoutError, LibraryMessage, LibraryRow, table_for_unpacked_events};
-use tailpost_base::config::{LayoutOptions, OutboxFields, TableLayout};
-use tailpost_base::model::batch::LogBatch;
-use tailpost_base::model::event::{Change, ChangeEvent, Operation, RowChange, SelectedAs, UnreadableReason};
-use tailpost_base::model::position::{EventPosition, InRowPosition, Position, RowMessagePosition};
-use tailpost_base::model::row::{CellValue, Table};
-use tailpost_base::model::skip::SkipReason;
+use tailpost_config::{LayoutOptions, OutboxFields, TableLayout};
+use tailpost_core::batch::LogBatch;
+use tailpost_core::event::{Change, ChangeEvent, Operation, RowChange, SelectedAs, UnreadableReason};
+use tailpost_core::position::{EventPosition, InRowPosition, Position, RowMessagePosition};
+use tailpost_core::row::{CellValue, Table};
+use tailpost_core::skip::SkipReason;
 
 use crate::TableError;
 

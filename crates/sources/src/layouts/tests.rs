@@ -1,6 +1,6 @@
 use bytes::{BufMut, Bytes};
 use proptest::prelude::*;
-use tailpost_base::model::row::{CellValue, Column, ColumnKind, NameCase, Row};
+use tailpost_core::row::{CellValue, Column, ColumnKind, NameCase, Row};
 
 use super::*;
 

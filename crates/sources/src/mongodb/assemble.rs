@@ -3,13 +3,13 @@
 use std::sync::Arc;
 
 use bson::RawDocument;
-use tailpost_base::config::MongodbSourceConfig;
-use tailpost_base::model::batch::LogBatch;
-use tailpost_base::model::event::{ChangeEvent, Operation};
-use tailpost_base::model::position::{
+use tailpost_config::MongodbSourceConfig;
+use tailpost_core::batch::LogBatch;
+use tailpost_core::event::{ChangeEvent, Operation};
+use tailpost_core::position::{
     ClusterTime, EventPosition, MongodbEventPosition, MongodbPosition, OplogLandmark, Position,
 };
-use tailpost_base::model::skip::SkipCounts;
+use tailpost_core::skip::SkipCounts;
 
 use super::MongodbError;
 use super::change_stream::{StreamReply, checksum_of_key, read_token};

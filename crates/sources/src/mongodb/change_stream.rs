@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use bson::{Document, RawDocument, RawDocumentBuf, doc};
 use mongodb::raw_batch_cursor::RawBatch;
-use tailpost_base::config::NamePattern;
-use tailpost_base::model::position::{ClusterTime, OplogLandmark};
+use tailpost_config::NamePattern;
+use tailpost_core::position::{ClusterTime, OplogLandmark};
 use tokio::time::{sleep, timeout};
 
 use super::MongodbError;

@@ -6,10 +6,10 @@ use bson::{Bson, Document, RawDocumentBuf, doc};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesOrdered;
 use mongodb::raw_batch_cursor::RawBatch;
-use tailpost_base::config::{MongodbSourceConfig, NamePattern};
-use tailpost_base::model::position::ClusterTime;
-use tailpost_base::model::row::NameCase;
-use tailpost_base::status::OutboxSize;
+use tailpost_config::{MongodbSourceConfig, NamePattern};
+use tailpost_core::position::ClusterTime;
+use tailpost_core::row::NameCase;
+use tailpost_core::status::OutboxSize;
 
 use super::MongodbError;
 use super::error::READ;

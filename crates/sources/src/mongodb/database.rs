@@ -3,12 +3,12 @@
 use std::time::SystemTime;
 
 use futures_util::future::BoxFuture;
-use tailpost_base::config::test_file::{TestRow, TestTable};
-use tailpost_base::config::{MongodbSourceConfig, MongodbStart, SourceConfig};
-use tailpost_base::model::event::Change;
-use tailpost_base::model::position::{ClusterTime, DatabaseKind, FirstRun, Position};
-use tailpost_base::model::report::finding::Finding;
-use tailpost_base::status::OutboxSize;
+use tailpost_config::test_file::{TestRow, TestTable};
+use tailpost_config::{MongodbSourceConfig, MongodbStart, SourceConfig};
+use tailpost_core::event::Change;
+use tailpost_core::position::{ClusterTime, DatabaseKind, FirstRun, Position};
+use tailpost_core::report::finding::Finding;
+use tailpost_core::status::OutboxSize;
 
 use super::start::{find_replay_start, resolve_given_time};
 use super::{MongodbServer, collections, preflight, stream_oplog, test_events};

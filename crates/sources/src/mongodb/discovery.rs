@@ -2,10 +2,9 @@
 
 use async_trait::async_trait;
 use bson::{RawDocumentBuf, doc};
-use tailpost_base::config::SourceConfig;
-use tailpost_base::config::dsn::LegacyUuids;
-use tailpost_base::config::{DocumentFormat, MongodbDsn, NamePattern};
-use tailpost_base::model::row::{DeclaredType, SqlScalar};
+use tailpost_config::dsn::LegacyUuids;
+use tailpost_config::{DocumentFormat, MongodbDsn, NamePattern, SourceConfig};
+use tailpost_core::row::{DeclaredType, SqlScalar};
 
 use super::collections::ReadTime;
 use super::json::ValueStyle;

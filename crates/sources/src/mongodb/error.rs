@@ -3,10 +3,10 @@
 use std::error::Error;
 
 use mongodb::error::ErrorKind;
-use tailpost_base::model::delivery::{DeliveryError, DeliveryErrorKind};
-use tailpost_base::model::position::ClusterTime;
-use tailpost_base::model::report::error_text::one_line_excerpt;
-use tailpost_io::clients::password::PasswordError;
+use tailpost_clients::password::PasswordError;
+use tailpost_core::delivery::{DeliveryError, DeliveryErrorKind};
+use tailpost_core::position::ClusterTime;
+use tailpost_core::report::error_text::one_line_excerpt;
 
 use crate::error::{DatabaseError, Fault, GapKind, RecoveryAction, SourceError, WaysOut};
 use crate::ownership::START_OF_OTHER_SERVER;

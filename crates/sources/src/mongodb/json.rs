@@ -7,9 +7,9 @@ use bson::spec::BinarySubtype;
 use bson::{Bson, RawBinaryRef, RawBsonRef};
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
-use tailpost_base::config::DocumentFormat;
-use tailpost_base::config::dsn::LegacyUuids;
-use tailpost_base::json;
+use tailpost_config::DocumentFormat;
+use tailpost_config::dsn::LegacyUuids;
+use tailpost_json as json;
 
 /// The server stores no deeper documents.
 const MAX_DEPTH: usize = 256;

@@ -31,10 +31,10 @@ use rows::DocumentDecoder;
 use server::MongodbServer;
 use start::{OplogStart, ServerFacts, StartPlan};
 use stream::OplogConnection;
-use tailpost_base::config::{MongodbSourceConfig, MongodbStart};
-use tailpost_base::model::position::{LogPosition, Position};
-use tailpost_base::model::row::NameCase;
-use tailpost_io::stores::checkpoints::lock::{CheckpointLock, LockState};
+use tailpost_config::{MongodbSourceConfig, MongodbStart};
+use tailpost_core::position::{LogPosition, Position};
+use tailpost_core::row::NameCase;
+use tailpost_stores::checkpoints::lock::{CheckpointLock, LockState};
 use tokio::sync::watch;
 
 use crate::contract::StreamRequest;

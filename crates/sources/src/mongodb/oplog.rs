@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 
 use bson::{Document, doc};
-use tailpost_base::model::position::ClusterTime;
+use tailpost_core::position::ClusterTime;
 
 use super::MongodbError;
 use super::server::{MongodbServer, Topology, read_number, to_cluster_time};

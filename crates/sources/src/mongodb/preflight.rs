@@ -1,12 +1,12 @@
 //! The facts about MongoDB for `tailpost check` and `tailpost remove`.
 
 use bson::doc;
-use tailpost_base::config::syntax::quantity::format_duration;
-use tailpost_base::config::{MongodbSourceConfig, MongodbStart};
-use tailpost_base::model::position::{LogPosition, Position};
-use tailpost_base::model::report::error_text::error_chain;
-use tailpost_base::model::report::finding::Finding;
-use tailpost_io::stores::checkpoints::lock::CheckpointLock;
+use tailpost_config::syntax::quantity::format_duration;
+use tailpost_config::{MongodbSourceConfig, MongodbStart};
+use tailpost_core::position::{LogPosition, Position};
+use tailpost_core::report::error_text::error_chain;
+use tailpost_core::report::finding::Finding;
+use tailpost_stores::checkpoints::lock::CheckpointLock;
 
 use super::collections::compare_with_selection;
 use super::error::KEEP_OPLOG;

@@ -8,10 +8,10 @@ use std::sync::Arc;
 use bson::spec::ElementType;
 use bson::{RawBsonRef, RawDocument};
 use bytes::Bytes;
-use tailpost_base::config::{DocumentFormat, MongodbSourceConfig};
-use tailpost_base::json;
-use tailpost_base::model::event::{Change, ChangeOrigin, Operation, OversizedChange, RowChange, UnreadableReason};
-use tailpost_base::model::row::{CellValue, Column, ColumnKind, DeclaredType, NameCase, Row, SqlScalar, Table};
+use tailpost_config::{DocumentFormat, MongodbSourceConfig};
+use tailpost_core::event::{Change, ChangeOrigin, Operation, OversizedChange, RowChange, UnreadableReason};
+use tailpost_core::row::{CellValue, Column, ColumnKind, DeclaredType, NameCase, Row, SqlScalar, Table};
+use tailpost_json as json;
 
 use super::json::{UnreadableBson, ValueStyle, write_date, write_json};
 

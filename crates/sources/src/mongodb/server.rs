@@ -10,9 +10,9 @@ use mongodb::Client;
 use mongodb::options::{ClientOptions, CursorType, Tls};
 use mongodb::raw_batch_cursor::{RawBatch, RawBatchCursor};
 use secrecy::ExposeSecret;
-use tailpost_base::config::MongodbDsn;
-use tailpost_base::model::position::ClusterTime;
-use tailpost_io::clients::password::fetch_mongodb_password;
+use tailpost_clients::password::fetch_mongodb_password;
+use tailpost_config::MongodbDsn;
+use tailpost_core::position::ClusterTime;
 use tokio::runtime::{Builder, Runtime};
 use tokio::time::{sleep, timeout};
 

@@ -4,9 +4,9 @@
 use std::sync::Arc;
 
 use jiff::Timestamp;
-use tailpost_base::config::{MongodbSourceConfig, MongodbStart};
-use tailpost_base::model::position::{ClusterTime, LogPosition, MongodbIdentity, MongodbPosition, Position};
-use tailpost_base::model::report::diagnosis::Diagnosis;
+use tailpost_config::{MongodbSourceConfig, MongodbStart};
+use tailpost_core::position::{ClusterTime, LogPosition, MongodbIdentity, MongodbPosition, Position};
+use tailpost_core::report::diagnosis::Diagnosis;
 
 use super::MongodbError;
 use super::change_stream::{LandmarkSearch, WHOLE_OPLOG};
@@ -329,7 +329,7 @@ pub(crate) async fn find_replay_start(
 
 #[cfg(test)]
 mod tests {
-    use tailpost_base::model::position::OplogLandmark;
+    use tailpost_core::position::OplogLandmark;
 
     use super::*;
 

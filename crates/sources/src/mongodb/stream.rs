@@ -4,11 +4,11 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tailpost_base::config::{MongodbSourceConfig, OnUpdate};
-use tailpost_base::model::batch::LogBatch;
-use tailpost_base::model::position::{ClusterTime, LogPosition, MongodbIdentity, Position};
-use tailpost_base::model::scope::Scope;
-use tailpost_base::status::{RetainedLog, SourceStatus};
+use tailpost_config::{MongodbSourceConfig, OnUpdate};
+use tailpost_core::batch::LogBatch;
+use tailpost_core::position::{ClusterTime, LogPosition, MongodbIdentity, Position};
+use tailpost_core::scope::Scope;
+use tailpost_core::status::{RetainedLog, SourceStatus};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;

@@ -2,9 +2,9 @@
 
 use bson::spec::BinarySubtype;
 use bson::{Binary, Bson, Document, RawDocumentBuf, Uuid};
-use tailpost_base::config::MongodbSourceConfig;
-use tailpost_base::config::test_file::{TestCell, TestRow, TestTable};
-use tailpost_base::model::event::{Change, Operation};
+use tailpost_config::MongodbSourceConfig;
+use tailpost_config::test_file::{TestCell, TestRow, TestTable};
+use tailpost_core::event::{Change, Operation};
 
 use crate::mongodb::{DocumentDecoder, parse_extended_json};
 

@@ -2,10 +2,10 @@
 //! which is off in releases.
 
 use bytes::Bytes;
-use tailpost_base::config;
-use tailpost_base::model::batch::LogBatch;
-use tailpost_base::model::position::gtid::GtidSet;
-use tailpost_base::model::position::{BinlogCoordinates, MysqlBase, MysqlPosition, ServerIdentity};
+use tailpost_config as config;
+use tailpost_core::batch::LogBatch;
+use tailpost_core::position::gtid::GtidSet;
+use tailpost_core::position::{BinlogCoordinates, MysqlBase, MysqlPosition, ServerIdentity};
 
 use super::assemble::event_buffer::MAX_HELD_BYTES;
 use super::assemble::{AssemblerOptions, BATCH_EVENTS, BinlogAssembler, MAX_PREPARED_BYTES, PendingTableLookup};

@@ -1,7 +1,7 @@
 //! Reads the bytes of a binlog event without allocating, and checks every length before it is used. Numbers are
 //! little-endian.
 
-use tailpost_io::clients::mysql::packet::length_encoded_int_width;
+use tailpost_clients::mysql::packet::length_encoded_int_width;
 
 /// A cursor over the bytes of a binlog event. Each read takes the field's name for error messages.
 #[derive(Debug, Clone, Copy, Default)]

@@ -5,11 +5,11 @@ use std::time::SystemTime;
 
 use async_trait::async_trait;
 use futures_util::future::BoxFuture;
-use tailpost_base::config::{MysqlSourceConfig, MysqlStart, SourceConfig};
-use tailpost_base::model::position::{BinlogCoordinates, DatabaseKind, FirstRun, Position};
-use tailpost_base::model::report::finding::Finding;
-use tailpost_base::status::OutboxSize;
-use tailpost_io::clients::mysql::account::query_user_at_host;
+use tailpost_clients::mysql::account::query_user_at_host;
+use tailpost_config::{MysqlSourceConfig, MysqlStart, SourceConfig};
+use tailpost_core::position::{BinlogCoordinates, DatabaseKind, FirstRun, Position};
+use tailpost_core::report::finding::Finding;
+use tailpost_core::status::OutboxSize;
 
 use super::monitor::outbox_size;
 use super::start::given_position::{find_binlog_file_at_time, resolve_start_position};

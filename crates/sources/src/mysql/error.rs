@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use tailpost_base::model::position::{BinlogCoordinates, MysqlPosition, ServerIdentity};
-use tailpost_io::clients::mysql::MysqlClientError;
-use tailpost_io::clients::mysql::packet::{MysqlServerError, OR_BY_ROLE};
+use tailpost_clients::mysql::MysqlClientError;
+use tailpost_clients::mysql::packet::{MysqlServerError, OR_BY_ROLE};
+use tailpost_core::position::{BinlogCoordinates, MysqlPosition, ServerIdentity};
 
 use super::binlog::BinlogError;
 use super::binlog::xid::XidError;

@@ -1,6 +1,6 @@
 //! A binlog keeps nothing of its readers. The server shows only whether the pipeline runs, and whose the checkpoint is.
 
-use tailpost_base::config::MysqlSourceConfig;
+use tailpost_config::MysqlSourceConfig;
 
 use super::MysqlError;
 use super::connection::endpoint::MysqlEndpoint;

@@ -4,11 +4,11 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, PoisonError};
 
 use jiff::Timestamp;
-use tailpost_base::model::position::{Position, PublicationRevision, ReaderIdentity, SlotIdentity};
-use tailpost_base::model::report::finding::Finding;
-use tailpost_base::model::scope::Scope;
-use tailpost_base::status::SourceStatus;
-use tailpost_io::stores::marks::EarlierRunMark;
+use tailpost_core::position::{Position, PublicationRevision, ReaderIdentity, SlotIdentity};
+use tailpost_core::report::finding::Finding;
+use tailpost_core::scope::Scope;
+use tailpost_core::status::SourceStatus;
+use tailpost_stores::marks::EarlierRunMark;
 
 use super::decision::StartFacts;
 use super::recovery_flag::RecoveryFlagHistory;

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use tailpost_base::model::position::{
+use tailpost_core::position::{
     CreatedSlots, PipelineFileFacts, ReaderHistory, ReaderIdentity, RecoveryFlag, RetentionWindow,
 };
 

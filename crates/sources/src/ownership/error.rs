@@ -1,7 +1,7 @@
 //! Why a pipeline may not use a checkpoint, a slot or a lock, or may not begin without a checkpoint.
 
-use tailpost_base::model::position::{RecoveryFlag, SlotIdentity};
-use tailpost_base::model::scope::Scope;
+use tailpost_core::position::{RecoveryFlag, SlotIdentity};
+use tailpost_core::scope::Scope;
 
 use crate::error::{Fault, GapKind, WayKind, WaysOut};
 

@@ -2,11 +2,11 @@
 
 use std::cmp::Reverse;
 
-use tailpost_base::config::CheckpointConfig;
-use tailpost_base::model::position::{Position, ReaderIdentity, SlotIdentity};
-use tailpost_base::model::report::finding::Finding;
-use tailpost_base::model::report::shell::quote_for_shell;
-use tailpost_io::stores::marks::{EarlierRunMark, MarkOrigin, StateFileKind};
+use tailpost_config::CheckpointConfig;
+use tailpost_core::position::{Position, ReaderIdentity, SlotIdentity};
+use tailpost_core::report::finding::Finding;
+use tailpost_core::report::shell::quote_for_shell;
+use tailpost_stores::marks::{EarlierRunMark, MarkOrigin, StateFileKind};
 
 use super::{OwnerEvidence, OwnershipError, PipelineIdentity, ReaderRole};
 use crate::RecoveryOverride;

@@ -8,8 +8,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use sha2::{Digest, Sha256};
-use tailpost_base::model::position::PipelineFileFacts;
-use tailpost_base::model::scope::Scope;
+use tailpost_core::position::PipelineFileFacts;
+use tailpost_core::scope::Scope;
 
 /// The locks of a connection that is closing vanish one by one. So a foreign reader is believed only if it is still there
 /// after this time.

@@ -25,13 +25,13 @@ pub(super) use first_start::{EarlierRun, EarlierRuns, START_OF_OTHER_SERVER, jud
 pub(super) use identity_locks::{IdentityLocks, LockHolder, SECOND_LOOK};
 pub use recovery_flag::GivenFlag;
 use recovery_flag::RecoveryFlagHistory;
-use tailpost_base::config::Pipeline;
-use tailpost_base::model::position::{
+use tailpost_config::Pipeline;
+use tailpost_core::position::{
     PipelineFileFacts, Position, ReaderHistory, ReaderIdentity, RecoveryFlag, UnprefixedIdOutbox,
 };
-use tailpost_base::model::report::shell::pipeline_arguments;
-use tailpost_base::model::scope::Scope;
-use tailpost_io::stores::marks::{EarlierRunSearch, FoundMarks, StateFileKind};
+use tailpost_core::report::shell::pipeline_arguments;
+use tailpost_core::scope::Scope;
+use tailpost_stores::marks::{EarlierRunSearch, FoundMarks, StateFileKind};
 use tokio::time::timeout;
 
 use super::cleanup::DeleteUnpublishedTrigger;

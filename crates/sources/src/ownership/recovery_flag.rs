@@ -3,7 +3,7 @@
 //! A flag is used up by the start that it applies to. It counts again after a start without it. Where no such start can be
 //! remembered, the operator gives the number of the use, as in `--accept-gap=2`.
 
-use tailpost_base::model::position::{RecoveryFlag, RecoveryFlagUsage};
+use tailpost_core::position::{RecoveryFlag, RecoveryFlagUsage};
 
 /// A recovery flag on the command line.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -4,9 +4,9 @@ use std::collections::HashMap;
 use std::path::Path;
 
 use RecoveryOverride::{AcceptGap, FromSlot, Nothing};
-use tailpost_base::config;
-use tailpost_base::model::position::{Lsn, PostgresPosition, SlotIdentity};
-use tailpost_io::stores::marks::{EarlierRunMark, MarkOrigin, MarkedCheckpoint};
+use tailpost_config as config;
+use tailpost_core::position::{Lsn, PostgresPosition, SlotIdentity};
+use tailpost_stores::marks::{EarlierRunMark, MarkOrigin, MarkedCheckpoint};
 
 use super::*;
 

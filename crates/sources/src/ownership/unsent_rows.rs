@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use tailpost_base::config::Pipeline;
+use tailpost_config::Pipeline;
 use tokio::time::timeout;
 
 use crate::Rows;

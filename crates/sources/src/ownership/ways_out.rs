@@ -2,8 +2,8 @@
 
 use std::sync::PoisonError;
 
-use tailpost_base::model::position::{Position, RecoveryFlag};
-use tailpost_base::model::report::error_text::error_chain;
+use tailpost_core::position::{Position, RecoveryFlag};
+use tailpost_core::report::error_text::error_chain;
 
 use super::recovery_flag::RecoveryFlagHistory;
 use super::{PipelineIdentity, StartContext};

@@ -2,9 +2,9 @@
 //! which is off in releases.
 
 use bytes::{Buf, BytesMut};
-use tailpost_base::config;
-use tailpost_base::model::batch::LogBatch;
-use tailpost_base::model::position::{Lsn, PostgresPosition};
+use tailpost_config as config;
+use tailpost_core::batch::LogBatch;
+use tailpost_core::position::{Lsn, PostgresPosition};
 
 use super::assemble::PgoutputAssembler;
 use super::error::PostgresError;

@@ -6,13 +6,11 @@ use std::time::SystemTime;
 use async_trait::async_trait;
 use futures_util::future::BoxFuture;
 use jiff::Timestamp;
-use tailpost_base::config::syntax::quantity::format_duration;
-use tailpost_base::config::{MysqlStart, PostgresSourceConfig, PostgresStart, SlotKind, SourceConfig};
-use tailpost_base::model::position::{
-    DatabaseKind, FirstRun, LogPosition, Position, PostgresPosition, RetentionWindow,
-};
-use tailpost_base::model::report::finding::Finding;
-use tailpost_base::status::OutboxSize;
+use tailpost_config::syntax::quantity::format_duration;
+use tailpost_config::{MysqlStart, PostgresSourceConfig, PostgresStart, SlotKind, SourceConfig};
+use tailpost_core::position::{DatabaseKind, FirstRun, LogPosition, Position, PostgresPosition, RetentionWindow};
+use tailpost_core::report::finding::Finding;
+use tailpost_core::status::OutboxSize;
 
 use super::connection::control::quote_identifier;
 use super::monitor::outbox_size;
@@ -191,7 +189,7 @@ pub fn inherit_last_event_end_lsn(position: Position, saved: Option<&Position>) 
 
 #[cfg(test)]
 mod tests {
-    use tailpost_base::model::position::Lsn;
+    use tailpost_core::position::Lsn;
 
     use super::*;
 

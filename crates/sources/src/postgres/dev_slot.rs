@@ -9,12 +9,12 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tailpost_base::config::{PostgresSourceConfig, PostgresStart, SlotKind, SourceConfig};
-use tailpost_base::model::position::{LogPosition, Lsn, Position};
-use tailpost_base::status::SourceStatus;
-use tailpost_io::clients::postgres::PostgresClientError;
-use tailpost_io::clients::postgres::endpoint::PostgresEndpoint;
-use tailpost_io::clients::tls;
+use tailpost_clients::postgres::PostgresClientError;
+use tailpost_clients::postgres::endpoint::PostgresEndpoint;
+use tailpost_clients::tls;
+use tailpost_config::{PostgresSourceConfig, PostgresStart, SlotKind, SourceConfig};
+use tailpost_core::position::{LogPosition, Lsn, Position};
+use tailpost_core::status::SourceStatus;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 use tokio_postgres::error::SqlState;

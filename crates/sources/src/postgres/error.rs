@@ -4,9 +4,9 @@ use std::error::Error;
 use std::io;
 use std::time::Duration;
 
-use tailpost_base::model::position::{Lsn, PostgresPosition};
-use tailpost_io::clients::postgres::{PostgresClientError, PostgresServerError};
-use tailpost_io::clients::tls::{TlsSetupError, is_tls_protocol_error};
+use tailpost_clients::postgres::{PostgresClientError, PostgresServerError};
+use tailpost_clients::tls::{TlsSetupError, is_tls_protocol_error};
+use tailpost_core::position::{Lsn, PostgresPosition};
 
 use super::connection::managed;
 use super::pgoutput::DecodeError;

@@ -6,9 +6,9 @@
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use tailpost_base::config::{PostgresSourceConfig, SourceConfig};
-use tailpost_base::model::position::{LogPosition, Lsn, Position, ReaderIdentity};
-use tailpost_base::model::report::leftover::{Leftover, LeftoverKind, ReasonToKeep};
+use tailpost_config::{PostgresSourceConfig, SourceConfig};
+use tailpost_core::position::{LogPosition, Lsn, Position, ReaderIdentity};
+use tailpost_core::report::leftover::{Leftover, LeftoverKind, ReasonToKeep};
 
 use super::PostgresError;
 use super::connection::control::{CREATION_LINE, SlotFacts, column_value, first_cell, quote_identifier};
@@ -18,10 +18,9 @@ use super::publication::PublicationCoverage;
 use super::publication::readers::{SlotReader, forget_slot_reader, query_slot_readers};
 use super::publication::remembered::{RememberedOutbox, WatchedOutboxes};
 use super::start::ownership::SlotOwnershipCheck;
-use crate::RecoveryOverride;
-use crate::SourceError;
 use crate::contract::{DatabaseLeftovers, DatabaseRemovalStep, OwnershipEvidence};
 use crate::select::ChangeSelector;
+use crate::{RecoveryOverride, SourceError};
 
 const NOT_CREATED: &str = "nothing shows that tailpost created it";
 

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
-use tailpost_base::config::{PostgresSourceConfig, SourceConfig};
-use tailpost_base::model::position::{Position, ReaderIdentity};
-use tailpost_base::status::PipelineStatus;
+use tailpost_config::{PostgresSourceConfig, SourceConfig};
+use tailpost_core::position::{Position, ReaderIdentity};
+use tailpost_core::status::PipelineStatus;
 
 use super::{ReplaySlot, TemporaryPublication, leftovers};
 use crate::SourceError;

@@ -7,8 +7,8 @@ use std::sync::LazyLock;
 
 use bytes::Bytes;
 use proptest::prelude::*;
-use tailpost_base::model::position::Lsn;
-use tailpost_base::model::row::{CellValue, ColumnKind, Row};
+use tailpost_core::position::Lsn;
+use tailpost_core::row::{CellValue, ColumnKind, Row};
 
 use super::pgoutput::relation::Relations;
 use super::pgoutput::tuple::{OldTuple, Tuple, TupleCell, TupleError};
@@ -253,7 +253,7 @@ fn an_old_row_has_all_columns_with_replica_identity_full_and_otherwise_only_the_
 
 #[test]
 fn column_types_map_to_their_kinds_and_bytea_decodes_to_bytes() {
-    use tailpost_base::model::row::ColumnKind::{Binary, Boolean, Float, Integer, Json, Numeric, Uuid};
+    use tailpost_core::row::ColumnKind::{Binary, Boolean, Float, Integer, Json, Numeric, Uuid};
     for server in ["pg15", "pg16", "pg17", "pg18"] {
         let file = format!("table-types.{server}.txt");
         let stream = plain_streams().find(|stream| stream.file == file).unwrap();

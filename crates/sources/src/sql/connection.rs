@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use tailpost_base::model::position::{DatabaseKind, HighestKeys, Horizon, LogCoordinates, Position, RowsBeforeGap};
+use tailpost_core::position::{DatabaseKind, HighestKeys, Horizon, LogCoordinates, Position, RowsBeforeGap};
 
 use super::{Partitions, SqlDialect, TableDescription, TableError, TimeColumn};
 use crate::{LockWatch, LogEnd, SourceError};

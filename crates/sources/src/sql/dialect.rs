@@ -1,7 +1,7 @@
 //! Quotes names and texts for SQL.
 
 use postgres_protocol::escape::{escape_identifier, escape_literal};
-use tailpost_io::clients::mysql::quote_string_literal;
+use tailpost_clients::mysql::quote_string_literal;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SqlDialect {

@@ -1,7 +1,7 @@
 //! Gives every SQL database the contract's [`Rows`].
 
 use futures_util::future::BoxFuture;
-use tailpost_base::config::SourceConfig;
+use tailpost_config::SourceConfig;
 
 use super::backfill::preflight;
 use super::backfill::snapshot::SqlSnapshot;

@@ -4,12 +4,12 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use jiff::Timestamp;
-use tailpost_base::config::SourceConfig;
-use tailpost_base::config::pipeline::find_column;
-use tailpost_base::model::event::{ChangeEvent, SelectedAs};
-use tailpost_base::model::position::{BackfilledRow, DatabaseKind, EventPosition};
-use tailpost_base::model::row::{CellValue, ColumnKind, Row};
-use tailpost_base::model::time::future::{SampledTimes, TimeColumnType, columns_with_future_times};
+use tailpost_config::SourceConfig;
+use tailpost_config::pipeline::find_column;
+use tailpost_core::event::{ChangeEvent, SelectedAs};
+use tailpost_core::position::{BackfilledRow, DatabaseKind, EventPosition};
+use tailpost_core::row::{CellValue, ColumnKind, Row};
+use tailpost_core::time::future::{SampledTimes, TimeColumnType, columns_with_future_times};
 
 use super::backfill::chunks::row_to_change;
 use super::{ColumnUse, TableConnection, TableDescription};

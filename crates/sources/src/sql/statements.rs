@@ -4,10 +4,10 @@ use bytes::Bytes;
 use jiff::civil::DateTime;
 use jiff::tz::TimeZone;
 use jiff::{SignedDuration, Timestamp};
-use tailpost_base::config::TableLayout;
-use tailpost_base::json;
-use tailpost_base::model::row::{CellValue, ColumnKind};
-use tailpost_base::model::time::time_format::{TimeFormat, TimeUnit};
+use tailpost_config::TableLayout;
+use tailpost_core::row::{CellValue, ColumnKind};
+use tailpost_core::time::time_format::{TimeFormat, TimeUnit};
+use tailpost_json as json;
 
 use super::{ColumnUse, QueryRow, SqlDialect, TableDescription, TableError, TimeColumn};
 

@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
-use tailpost_base::config::TableFields;
-use tailpost_base::config::pipeline::find_column;
-use tailpost_base::model::event::SelectedAs;
-use tailpost_base::model::position::RowIdentity;
-use tailpost_base::model::row::{CellValue, ColumnKind, NameCase, Table};
-use tailpost_base::model::time::time_format::TimeFormat;
+use tailpost_config::TableFields;
+use tailpost_config::pipeline::find_column;
+use tailpost_core::event::SelectedAs;
+use tailpost_core::position::RowIdentity;
+use tailpost_core::row::{CellValue, ColumnKind, NameCase, Table};
+use tailpost_core::time::time_format::TimeFormat;
 
 use super::{SqlDialect, TableError};
 use crate::backfill::inserted::identity_of_key;

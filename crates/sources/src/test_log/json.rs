@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 
 use serde_json::value::RawValue;
 use serde_json::{Value, from_str};
-use tailpost_base::json::find_syntax_error;
-use tailpost_base::model::position::DatabaseKind;
+use tailpost_core::position::DatabaseKind;
+use tailpost_json::find_syntax_error;
 
 use super::numbers::{FloatWidth, format_decimal, format_float};
 

@@ -13,14 +13,12 @@ mod times;
 use std::collections::BTreeMap;
 
 use table::DeclaredTable;
-use tailpost_base::config::ConfigError;
-use tailpost_base::config::test_file::{TestCase, TestChange, TestEvent, TestFile, TestRow};
-use tailpost_base::model::batch::LogBatch;
-use tailpost_base::model::event::{
-    Change, ChangeEvent, ChangeOrigin, LogMessage, Operation, OversizedChange, SelectedAs,
-};
-use tailpost_base::model::position::DatabaseKind;
-use tailpost_base::model::skip::{SkipCounts, SkipReason};
+use tailpost_config::ConfigError;
+use tailpost_config::test_file::{TestCase, TestChange, TestEvent, TestFile, TestRow};
+use tailpost_core::batch::LogBatch;
+use tailpost_core::event::{Change, ChangeEvent, ChangeOrigin, LogMessage, Operation, OversizedChange, SelectedAs};
+use tailpost_core::position::DatabaseKind;
+use tailpost_core::skip::{SkipCounts, SkipReason};
 
 use super::layouts::LayoutUnpacker;
 use super::select::ChangeSelector;

@@ -1,6 +1,6 @@
 //! Prints decimal and floating-point numbers as the servers do.
 
-use tailpost_base::model::position::DatabaseKind;
+use tailpost_core::position::DatabaseKind;
 
 use crate::float_text::{write_double, write_float};
 

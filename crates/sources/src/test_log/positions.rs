@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use tailpost_base::model::position::{
+use tailpost_core::position::{
     BinlogCoordinates, ByFile, DatabaseKind, EventPosition, LogMark, Lsn, MongodbEventPosition, MysqlBase,
     MysqlEventPosition, MysqlPosition, MysqlTransaction, Partial, Position, PostgresEventPosition, PostgresPosition,
     ServerIdentity,

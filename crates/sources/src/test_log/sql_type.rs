@@ -2,10 +2,11 @@
 //!
 //! A value with more decimals than its column has is refused, because some servers round it and others cut it.
 
-use tailpost_base::config::test_file::TestCell;
-use tailpost_base::model::hex;
-use tailpost_base::model::position::DatabaseKind::{self, Mariadb, Mysql, Postgres};
-use tailpost_base::model::row::{CellValue, ColumnKind};
+use tailpost_config::test_file::TestCell;
+use tailpost_core::hex;
+use tailpost_core::position::DatabaseKind;
+use tailpost_core::position::DatabaseKind::{Mariadb, Mysql, Postgres};
+use tailpost_core::row::{CellValue, ColumnKind};
 
 use super::json;
 use super::numbers::{self, FloatWidth};

@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use tailpost_base::config::test_file::{TestCell, TestFile, TestRow, TestTable};
-use tailpost_base::model::event::{Operation, RowChange};
-use tailpost_base::model::position::DatabaseKind;
-use tailpost_base::model::row::{CellValue, Column, NameCase, Row, Table};
+use tailpost_config::test_file::{TestCell, TestFile, TestRow, TestTable};
+use tailpost_core::event::{Operation, RowChange};
+use tailpost_core::position::DatabaseKind;
+use tailpost_core::row::{CellValue, Column, NameCase, Row, Table};
 
 use super::sql_type::SqlType;
 use crate::type_name::parse_declared_type;

@@ -17,7 +17,7 @@ use std::time::Duration;
 use clap::ValueEnum;
 pub(super) use programs::RequiredServerPrograms;
 pub(super) use script::DemoScript;
-use tailpost_base::model::position::LogCoordinates;
+use tailpost_core::position::LogCoordinates;
 use tokio_postgres::Client as PostgresClient;
 
 use super::error::DemoError;

@@ -5,8 +5,8 @@ use std::process::Command;
 
 use mongodb::bson::{Document, doc};
 use mongodb::{Client, ClientSession};
-use tailpost_base::config::dsn::percent_encode;
-use tailpost_base::model::position::{ClusterTime, LogCoordinates};
+use tailpost_config::dsn::percent_encode;
+use tailpost_core::position::{ClusterTime, LogCoordinates};
 
 use super::programs::{RequiredServerPrograms, ServerInstallation, capture_stdout, folders_in_path_variable};
 use super::{DATABASE, START, server_command};

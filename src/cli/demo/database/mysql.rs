@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, OptsBuilder, Row};
-use tailpost_base::config::{MysqlDsn, MysqlHost, SslMode, TlsSettings};
-use tailpost_base::model::position::{BinlogCoordinates, LogCoordinates};
+use tailpost_config::{MysqlDsn, MysqlHost, SslMode, TlsSettings};
+use tailpost_core::position::{BinlogCoordinates, LogCoordinates};
 
 use super::programs::{
     RequiredServerPrograms, ServerInstallation, capture_stdout, find_versioned_bin_folders, folders_in_path_variable,

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use tailpost_base::model::position::{LogCoordinates, Lsn};
+use tailpost_core::position::{LogCoordinates, Lsn};
 use tokio_postgres::{Client, Config, NoTls, Row};
 
 use super::programs::{

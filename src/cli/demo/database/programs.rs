@@ -1,10 +1,9 @@
 //! Finds the installed executables of a database server for the demo.
 
-use std::env;
 use std::ffi::OsStr;
-use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
+use std::{env, fs};
 
 use crate::cli::demo::error::DemoError;
 

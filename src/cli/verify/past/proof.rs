@@ -5,7 +5,7 @@
 use std::fmt;
 
 use jiff::Timestamp;
-use tailpost_base::model::report::plural::{agree, count_of};
+use tailpost_core::report::plural::{agree, count_of};
 
 use crate::cli::shared::event_selection::{KEEP_THE_LOG, ReplayFrom};
 

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use serde::Serialize;
-use tailpost_base::model::report::plural::count_of;
-use tailpost_engine::readers::comparison::fate::EventFate;
-use tailpost_engine::readers::comparison::tally::ListedEvent;
+use tailpost_core::report::plural::count_of;
+use tailpost_readers::comparison::fate::EventFate;
+use tailpost_readers::comparison::tally::ListedEvent;
 
 use crate::cli::verify::VerifyVerdict;
 

@@ -2,9 +2,9 @@
 
 use serde::Serialize;
 use serde_json::json;
-use tailpost_base::model::report::plural::{agree, count_of};
-use tailpost_engine::readers::comparison::live_report::{Occurrences, RehearsalCounts, RehearsalReport};
-use tailpost_engine::readers::comparison::record_difference::DifferenceKind;
+use tailpost_core::report::plural::{agree, count_of};
+use tailpost_readers::comparison::live_report::{Occurrences, RehearsalCounts, RehearsalReport};
+use tailpost_readers::comparison::record_difference::DifferenceKind;
 
 use crate::cli::shared::output::escape_control_chars;
 use crate::cli::verify::{VerifyError, VerifyVerdict, print_json, print_lines};

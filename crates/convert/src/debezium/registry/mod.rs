@@ -7,7 +7,7 @@ mod apicurio;
 mod confluent;
 mod login;
 
-use tailpost_base::config::SchemaFormat;
+use tailpost_config::SchemaFormat;
 
 use super::conversion_state::ConversionState;
 use super::settings::{ConnectorOption, ConnectorOptions};

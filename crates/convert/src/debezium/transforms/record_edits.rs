@@ -1,6 +1,6 @@
 //! Converts the transforms `InsertHeader` and `RegexRouter`, which change the records of an event router.
 
-use tailpost_base::json::format_java_double;
+use tailpost_json::format_java_double;
 
 use super::other_transforms::report_outcome_for_transform;
 use super::router::{PROCESSOR, translate_java_replacement};

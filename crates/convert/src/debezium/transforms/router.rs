@@ -1,6 +1,6 @@
 //! Converts the options of Debezium's outbox event router into an outbox processor.
 
-use tailpost_base::config::{RegexRewrite, Template};
+use tailpost_config::{RegexRewrite, Template};
 
 use super::Transform;
 use super::column_placements::{
@@ -8,11 +8,10 @@ use super::column_placements::{
 };
 use super::other_transforms::TRACE_COLUMN;
 use super::record_edits::HeaderAndTopicEdits;
-use crate::debezium::ConnectorDatabase;
 use crate::debezium::conversion_state::{ConversionState, is_variable};
 use crate::debezium::converters::{KeyFormat, PayloadFormat, RecordFormats};
-use crate::debezium::java_regex;
 use crate::debezium::settings::ConnectorOption;
+use crate::debezium::{ConnectorDatabase, java_regex};
 use crate::yaml::{YamlMapping, YamlNode};
 
 pub(in crate::debezium) const CLASS: &str = "io.debezium.transforms.outbox.EventRouter";

@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 
 use secrecy::ExposeSecret;
-use tailpost_base::config::{AlertFile, load_alerts};
+use tailpost_config::{AlertFile, load_alerts};
 
 use super::*;
 

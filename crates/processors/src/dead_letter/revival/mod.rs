@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use tailpost_base::config::{Pipeline, ProcessorConfig, SourceConfig, TableLayout};
-use tailpost_base::model::dead_letter::StoredEvent;
-use tailpost_base::model::dead_letter::dead_letter_headers::{CONTEXT, PREFIX, TABLE};
-use tailpost_base::model::event::{Change, ChangeEvent, LogMessage, ReplicationOrigin, SelectedAs};
-use tailpost_base::model::position::Lsn;
+use tailpost_config::{Pipeline, ProcessorConfig, SourceConfig, TableLayout};
+use tailpost_core::dead_letter::StoredEvent;
+use tailpost_core::dead_letter::dead_letter_headers::{CONTEXT, PREFIX, TABLE};
+use tailpost_core::event::{Change, ChangeEvent, LogMessage, ReplicationOrigin, SelectedAs};
+use tailpost_core::position::Lsn;
 
 use super::context::{EventContext, IncompleteReason};
 use super::event_position::PositionDetails;

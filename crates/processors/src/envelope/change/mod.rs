@@ -15,12 +15,12 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use tailpost_base::json;
-use tailpost_base::model::event::{ChangeEvent, Operation, ReplicationOrigin, RowChange};
-use tailpost_base::model::position::{
+use tailpost_core::event::{ChangeEvent, Operation, ReplicationOrigin, RowChange};
+use tailpost_core::position::{
     DatabaseKind, EventPosition, Lsn, MysqlEventPosition, PostgresEventPosition, TransactionId,
 };
-use tailpost_base::model::row::{CellValue, Column, Row, Table};
+use tailpost_core::row::{CellValue, Column, Row, Table};
+use tailpost_json as json;
 
 use super::cell::{CellWriter, write_cell_or_fail, write_cell_or_hex, write_payload};
 use crate::error::EventProblem;

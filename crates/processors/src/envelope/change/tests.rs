@@ -1,7 +1,7 @@
 use proptest::prelude::*;
 use serde_json::Value as Json;
-use tailpost_base::model::event::{Change, SelectedAs};
-use tailpost_base::model::row::ColumnKind;
+use tailpost_core::event::{Change, SelectedAs};
+use tailpost_core::row::ColumnKind;
 
 use super::*;
 use crate::error::ProcessErrorKind;

@@ -17,12 +17,13 @@ use std::sync::Arc;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use bytes::Bytes;
-use tailpost_base::config::pipeline::{self, ChangeTypeFormat, CloudEventsMode, DEFAULT_TYPE_PREFIX};
-use tailpost_base::json;
-use tailpost_base::model::event::{ChangeEvent, Operation, RowChange};
-use tailpost_base::model::record::{Header, HeaderList};
-use tailpost_base::model::row::{ColumnKind, Table};
-use tailpost_base::model::time::calendar::format_rfc3339_micros;
+use tailpost_config::pipeline;
+use tailpost_config::pipeline::{ChangeTypeFormat, CloudEventsMode, DEFAULT_TYPE_PREFIX};
+use tailpost_core::event::{ChangeEvent, Operation, RowChange};
+use tailpost_core::record::{Header, HeaderList};
+use tailpost_core::row::{ColumnKind, Table};
+use tailpost_core::time::calendar::format_rfc3339_micros;
+use tailpost_json as json;
 
 use super::cell::write_payload;
 use super::{ChangeWriter, OutboxEvent};

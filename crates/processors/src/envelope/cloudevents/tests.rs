@@ -1,9 +1,9 @@
 use proptest::prelude::*;
 use serde_json::Value as Json;
-use tailpost_base::config::pipeline::{Envelope as Config, PayloadEncoding, TimestampColumn};
-use tailpost_base::model::event::{Change, SelectedAs};
-use tailpost_base::model::record::Record;
-use tailpost_base::model::row::CellValue;
+use tailpost_config::pipeline::{Envelope as Config, PayloadEncoding, TimestampColumn};
+use tailpost_core::event::{Change, SelectedAs};
+use tailpost_core::record::Record;
+use tailpost_core::row::CellValue;
 
 use super::*;
 use crate::error::ProcessErrorKind;

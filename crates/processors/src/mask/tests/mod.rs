@@ -2,8 +2,8 @@ mod properties;
 
 use bytes::Bytes;
 use secrecy::SecretString;
-use tailpost_base::config::pipeline::MaskRule;
-use tailpost_base::model::event::{ChangeOrigin, Operation, OversizedChange, SelectedAs};
+use tailpost_config::pipeline::MaskRule;
+use tailpost_core::event::{ChangeOrigin, Operation, OversizedChange, SelectedAs};
 
 use super::*;
 use crate::ProcessorChain;
@@ -212,7 +212,7 @@ fn the_old_and_new_row_of_a_table_change_are_both_masked() {
         let Change::Row(row) = &event.change else {
             panic!("a row")
         };
-        let values = |row: &Option<tailpost_base::model::row::Row>| row.as_ref().map(|row| row.values.clone());
+        let values = |row: &Option<tailpost_core::row::Row>| row.as_ref().map(|row| row.values.clone());
         let null_and = |doc: &str| vec![text("7"), CellValue::Null, text(doc)];
         assert_eq!(
             values(&row.before),

@@ -2,10 +2,11 @@
 
 use base64::prelude::{BASE64_STANDARD, BASE64_URL_SAFE, Engine};
 use bytes::Bytes;
-use tailpost_base::config::pipeline::{BinaryMode, IntervalMode, OmittedMembers};
-use tailpost_base::json::{self, ConnectSchema};
-use tailpost_base::model::hex;
-use tailpost_base::model::row::{Column, ColumnKind, DeclaredType, SqlScalar};
+use tailpost_config::pipeline::{BinaryMode, IntervalMode, OmittedMembers};
+use tailpost_core::hex;
+use tailpost_core::row::{Column, ColumnKind, DeclaredType, SqlScalar};
+use tailpost_json as json;
+use tailpost_json::ConnectSchema;
 
 use super::arrays::split_postgres_array;
 use super::times::{self, LocalTimeFormat};

@@ -3,10 +3,11 @@
 use std::time::{Duration, UNIX_EPOCH};
 
 use bytes::Bytes;
-use tailpost_base::config::pipeline::DebeziumCloudEvent;
-use tailpost_base::json::{self, ConnectSchema};
-use tailpost_base::model::event::ChangeEvent;
-use tailpost_base::model::time::calendar::format_rfc3339_millis;
+use tailpost_config::pipeline::DebeziumCloudEvent;
+use tailpost_core::event::ChangeEvent;
+use tailpost_core::time::calendar::format_rfc3339_millis;
+use tailpost_json as json;
+use tailpost_json::ConnectSchema;
 
 use crate::envelope::{ChangeWriter, OutboxEvent};
 use crate::error::EventProblem;

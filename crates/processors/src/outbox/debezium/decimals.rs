@@ -2,9 +2,9 @@
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use openssl::bn::BigNum;
-use tailpost_base::config::pipeline::DecimalMode;
-use tailpost_base::json::ConnectSchema;
-use tailpost_base::model::row::SqlScalar;
+use tailpost_config::pipeline::DecimalMode;
+use tailpost_core::row::SqlScalar;
+use tailpost_json::ConnectSchema;
 
 use super::ConnectValue;
 

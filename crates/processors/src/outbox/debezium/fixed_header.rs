@@ -1,9 +1,10 @@
 //! Encodes `fixed_headers`. In JSON, a value has the type that Kafka Connect's `InsertHeader` gives it.
 
 use bytes::Bytes;
-use tailpost_base::config::pipeline::{HeaderEncoding, OutboxConfig};
-use tailpost_base::json::{self, ConnectSchema};
-use tailpost_base::model::record::{Header, HeaderList};
+use tailpost_config::pipeline::{HeaderEncoding, OutboxConfig};
+use tailpost_core::record::{Header, HeaderList};
+use tailpost_json as json;
+use tailpost_json::ConnectSchema;
 
 use crate::outbox::connect_json::encode_json_string;
 

@@ -16,8 +16,8 @@ pub(super) use arrays::split_postgres_array;
 use bytes::Bytes;
 use cells::DebeziumCellFormat;
 pub(super) use fixed_header::build_fixed_headers;
-use tailpost_base::config::pipeline::{DebeziumFormats, JsonFieldEncoding, OutboxConfig};
-use tailpost_base::json::{ConnectSchema, infer_connect_schema, wrap_with_connect_schema};
+use tailpost_config::pipeline::{DebeziumFormats, JsonFieldEncoding, OutboxConfig};
+use tailpost_json::{ConnectSchema, infer_connect_schema, wrap_with_connect_schema};
 pub(super) use value::ConnectValue;
 pub(super) use wrapping::DebeziumValueWrapper;
 

@@ -1,7 +1,7 @@
 use base64::prelude::{BASE64_STANDARD, Engine};
 use proptest::prelude::*;
-use tailpost_base::config::pipeline::{DecimalMode, TimeMode};
-use tailpost_base::model::row::{Column, ColumnKind, DeclaredType, SqlScalar};
+use tailpost_config::pipeline::{DecimalMode, TimeMode};
+use tailpost_core::row::{Column, ColumnKind, DeclaredType, SqlScalar};
 
 use super::*;
 
@@ -77,7 +77,7 @@ fn money_is_read_in_any_locale_that_has_two_decimals() {
 fn json_that_fits_no_schema_gets_a_null_schema() {
     let wrapped = wrap_with_inferred_schema("payload", br#"[1,"a"]"#);
     assert_eq!(wrapped, r#"{"schema":null,"payload":[1,"a"]}"#);
-    assert_eq!(tailpost_base::json::strip_connect_schema(&wrapped), br#"[1,"a"]"#);
+    assert_eq!(tailpost_json::strip_connect_schema(&wrapped), br#"[1,"a"]"#);
 }
 
 proptest! {
@@ -101,7 +101,7 @@ proptest! {
     fn converting_arbitrary_cell_text_never_produces_invalid_json(text in r#"([0-9]{1,20}|[-+:. {}",é\\]| days| BC){0,9}"#, mode in 0..6_usize) {
         let formats = DebeziumFormats { times: TimeMode::NAMED[mode].1, ..Default::default() };
         for declared in PARSED_TYPES.into_iter().flat_map(|it| [DeclaredType::Scalar(it), DeclaredType::Array(it)]) {
-            prop_assert!(json_of(declared, formats, &text).is_none_or(|json| tailpost_base::json::is_valid_json(&json)));
+            prop_assert!(json_of(declared, formats, &text).is_none_or(|json| tailpost_json::is_valid_json(&json)));
         }
     }
 }

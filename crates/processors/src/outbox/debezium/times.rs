@@ -1,9 +1,9 @@
 //! Dates, times and intervals in Debezium's formats. Each input is the text that the server prints, in UTC.
 
 use jiff::civil::Date;
-use tailpost_base::config::pipeline::{IntervalMode, TimeMode};
-use tailpost_base::json::ConnectSchema;
-use tailpost_base::model::row::SqlScalar;
+use tailpost_config::pipeline::{IntervalMode, TimeMode};
+use tailpost_core::row::SqlScalar;
+use tailpost_json::ConnectSchema;
 
 use super::ConnectValue;
 

@@ -2,7 +2,7 @@
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use bytes::Bytes;
-use tailpost_base::json;
+use tailpost_json as json;
 
 use crate::field::FieldText;
 use crate::outbox::connect_json::encode_json_string;

@@ -1,9 +1,10 @@
 //! Wraps a record's JSON value with its derived schema, and in Debezium's CloudEvent.
 
 use bytes::Bytes;
-use tailpost_base::config::pipeline::{ConnectSchemaSource, OutboxConfig, TopicRule};
-use tailpost_base::json::{self, ConnectSchema};
-use tailpost_base::model::event::ChangeEvent;
+use tailpost_config::pipeline::{ConnectSchemaSource, OutboxConfig, TopicRule};
+use tailpost_core::event::ChangeEvent;
+use tailpost_json as json;
+use tailpost_json::ConnectSchema;
 
 use super::DebeziumColumnReader;
 use super::cloudevent::DebeziumCloudEventWriter;

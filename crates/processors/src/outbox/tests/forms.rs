@@ -1,7 +1,7 @@
 //! The forms of fields, the ways to store headers, a row's origin, and null values.
 
 use proptest::prelude::*;
-use tailpost_base::config::pipeline::{FieldSource, HeadersSource};
+use tailpost_config::pipeline::{FieldSource, HeadersSource};
 
 use super::*;
 use crate::Notice;

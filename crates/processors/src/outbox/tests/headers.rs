@@ -1,6 +1,6 @@
 //! The headers of a record.
 
-use tailpost_base::config::pipeline::HeaderEncoding;
+use tailpost_config::pipeline::HeaderEncoding;
 
 use super::*;
 
@@ -175,8 +175,8 @@ fn a_json_field_can_be_copied_verbatim_to_a_header_and_an_envelope_field() {
         let cells = [("j", kind, text(written)), ("payload", ColumnKind::Text, text("1"))];
         outbox_row(&cells)
     };
-    use tailpost_base::config::pipeline::HeaderEncoding::Json;
-    use tailpost_base::config::pipeline::JsonFieldEncoding::{Compact, Value};
+    use tailpost_config::pipeline::HeaderEncoding::Json;
+    use tailpost_config::pipeline::JsonFieldEncoding::{Compact, Value};
     for (written, json_as, headers_as, header, value) in [
         (
             r#"{"a": 1}"#,

@@ -9,12 +9,12 @@ mod properties;
 mod topics;
 
 use bytes::Bytes;
-use tailpost_base::config::pipeline::{
+use tailpost_config::pipeline::{
     HeaderNames, JsonFieldEncoding, KeyEncoding, OmittedMembers, OnNull, OutboxColumns, OutboxConfig as Config,
     PayloadEncoding, TimeUnit, TimestampColumn,
 };
-use tailpost_base::config::{RegexRewrite, Route};
-use tailpost_base::model::row::{CellValue, ColumnKind};
+use tailpost_config::{RegexRewrite, Route};
+use tailpost_core::row::{CellValue, ColumnKind};
 
 use super::*;
 use crate::error::ProcessErrorKind;

@@ -1,8 +1,8 @@
 //! Properties that hold for any message.
 
 use proptest::prelude::*;
-use tailpost_base::config::pipeline::{OmittedMembers, OutboxConfig as Config, PayloadEncoding};
-use tailpost_base::json;
+use tailpost_config::pipeline::{OmittedMembers, OutboxConfig as Config, PayloadEncoding};
+use tailpost_json as json;
 
 use crate::outbox::*;
 use crate::tests::sample::*;

@@ -1,10 +1,10 @@
 use std::sync::Arc;
 
 use serde_json::json;
-use tailpost_base::config::SchemaFormat;
-use tailpost_base::config::pipeline::{self, OnMissingSchema, SchemaRegistry, SchemaStorage};
-use tailpost_base::config::syntax::template::Template;
-use tailpost_io::clients::schema_registry::{RegistryAnswer, RegistryAnswerCache, SchemaPurpose, SchemaSelector};
+use tailpost_clients::schema_registry::{RegistryAnswer, RegistryAnswerCache, SchemaPurpose, SchemaSelector};
+use tailpost_config::pipeline::{OnMissingSchema, SchemaRegistry, SchemaStorage};
+use tailpost_config::syntax::template::Template;
+use tailpost_config::{SchemaFormat, pipeline};
 use tokio::time::Instant;
 
 use super::*;

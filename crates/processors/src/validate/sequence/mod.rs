@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use tailpost_base::config::pipeline::{self, BrokenRuleAction};
-use tailpost_base::model::position::EventPosition;
-use tailpost_base::model::sequence_fault::SequenceFault;
-use tailpost_io::stores::sequences::{OutOfSequence, SequenceFaultAction, SequenceNumbers, SharedSequenceNumbers};
+use tailpost_config::pipeline;
+use tailpost_config::pipeline::BrokenRuleAction;
+use tailpost_core::position::EventPosition;
+use tailpost_core::sequence_fault::SequenceFault;
+use tailpost_stores::sequences::{OutOfSequence, SequenceFaultAction, SequenceNumbers, SharedSequenceNumbers};
 
 use super::{field_text, rule_key};
 use crate::error::EventProblem;

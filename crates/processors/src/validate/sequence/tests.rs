@@ -1,4 +1,4 @@
-use tailpost_base::config::pipeline::SequenceConfig;
+use tailpost_config::pipeline::SequenceConfig;
 
 use super::*;
 use crate::tests::sample::message;

@@ -14,8 +14,9 @@ use percent_encoding::percent_encode;
 use reqwest::header::{AUTHORIZATION, CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
 use secrecy::{ExposeSecret, SecretString};
 use sha2::Sha256;
-use tailpost_base::config::{self, BatchFormat, HttpAuth, HttpBodyFormat, RESERVED_HEADERS};
-use tailpost_base::model::record::{Header, Record};
+use tailpost_config as config;
+use tailpost_config::{BatchFormat, HttpAuth, HttpBodyFormat, RESERVED_HEADERS};
+use tailpost_core::record::{Header, Record};
 
 use crate::engine::QueuedRecord;
 use crate::json_line;

@@ -1,7 +1,7 @@
 use std::sync::Arc;
 
-use tailpost_base::model::acks::Seq;
-use tailpost_base::model::record::{EventMetadata, OrderingKey};
+use tailpost_core::acks::Seq;
+use tailpost_core::record::{EventMetadata, OrderingKey};
 
 use super::*;
 

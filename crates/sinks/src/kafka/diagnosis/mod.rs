@@ -9,14 +9,14 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use rdkafka::producer::Producer as _;
-use tailpost_base::config;
-use tailpost_io::clients::kafka::admin::LazyKafkaAdmin;
-use tailpost_io::clients::kafka::connection::RENEWED;
-use tailpost_io::clients::kafka::metadata::BrokerQuestion;
-use tailpost_io::clients::kafka::native::calls::has_received_metadata;
-use tailpost_io::clients::kafka::provider::KafkaProvider;
-use tailpost_io::clients::kafka::replicas;
-use tailpost_io::clients::kafka::wait_reason::SinkWaitReason;
+use tailpost_clients::kafka::admin::LazyKafkaAdmin;
+use tailpost_clients::kafka::connection::RENEWED;
+use tailpost_clients::kafka::metadata::BrokerQuestion;
+use tailpost_clients::kafka::native::calls::has_received_metadata;
+use tailpost_clients::kafka::provider::KafkaProvider;
+use tailpost_clients::kafka::replicas;
+use tailpost_clients::kafka::wait_reason::SinkWaitReason;
+use tailpost_config as config;
 use tokio::time::sleep;
 
 use super::client::{DEFAULT_BATCH_SIZE, wanted_batch_size};

@@ -10,13 +10,13 @@ use rdkafka::error::KafkaError;
 use rdkafka::metadata::Metadata;
 use rdkafka::producer::{BaseProducer, DeliveryResult, Producer as _, ProducerContext};
 use rdkafka::{ClientContext, Statistics};
-use tailpost_base::config;
-use tailpost_io::clients::kafka::brokers::BootstrapBrokers;
-use tailpost_io::clients::kafka::connection::{ConnectionProblem, client_config};
-use tailpost_io::clients::kafka::login::TokenRenewingClient;
-use tailpost_io::clients::kafka::native::queue::NativeQueue;
-use tailpost_io::clients::kafka::provider::KafkaProvider;
-use tailpost_io::clients::kafka::wanted_security::explain_missing_answer;
+use tailpost_clients::kafka::brokers::BootstrapBrokers;
+use tailpost_clients::kafka::connection::{ConnectionProblem, client_config};
+use tailpost_clients::kafka::login::TokenRenewingClient;
+use tailpost_clients::kafka::native::queue::NativeQueue;
+use tailpost_clients::kafka::provider::KafkaProvider;
+use tailpost_clients::kafka::wanted_security::explain_missing_answer;
+use tailpost_config as config;
 
 use crate::kafka::error::producer_creation_error;
 

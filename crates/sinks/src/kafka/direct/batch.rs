@@ -7,7 +7,7 @@ use std::io::{self, Write};
 use bytes::{BufMut, Bytes};
 use flate2::write::GzEncoder;
 use lz4_flex::frame::{BlockSize, FrameEncoder, FrameInfo};
-use tailpost_base::model::record::Record;
+use tailpost_core::record::Record;
 
 use super::messages::Identity;
 use crate::kafka::compression::{Codec, gzip_level};
@@ -155,7 +155,7 @@ mod tests {
     use proptest::collection::vec;
     use proptest::option;
     use proptest::prelude::*;
-    use tailpost_base::model::record::Header;
+    use tailpost_core::record::Header;
 
     use super::*;
     use crate::kafka::size::single_record_batch_bytes;

@@ -9,9 +9,9 @@ use futures_util::stream::FuturesUnordered;
 use kafka_protocol::protocol::StrBytes;
 use rdkafka::ClientContext;
 use rdkafka::error::KafkaError;
-use tailpost_base::model::delivery::DeliveryError;
-use tailpost_base::model::time::timer::sleep_until_or_forever;
-use tailpost_io::clients::kafka::native::tuning::ThrottleListener;
+use tailpost_clients::kafka::native::tuning::ThrottleListener;
+use tailpost_core::delivery::DeliveryError;
+use tailpost_core::time::timer::sleep_until_or_forever;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::{MissedTickBehavior, interval};
 

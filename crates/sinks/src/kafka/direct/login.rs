@@ -5,7 +5,7 @@ use std::time::Duration;
 use kafka_protocol::messages::{SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest};
 use kafka_protocol::protocol::StrBytes;
 use secrecy::ExposeSecret;
-use tailpost_io::clients::scram::{ScramExchange, ScramHash};
+use tailpost_clients::scram::{ScramExchange, ScramHash};
 
 use super::connection::{BrokerConnection, ConnectionError};
 use super::messages::Code;

@@ -9,8 +9,8 @@ use futures_util::future::select_ok;
 use futures_util::stream::FuturesUnordered;
 use kafka_protocol::messages::{ApiVersionsRequest, DescribeTransactionsRequest};
 use kafka_protocol::protocol::StrBytes;
-use tailpost_base::config::KafkaConfig;
-use tailpost_base::model::report::finding::Finding;
+use tailpost_config::KafkaConfig;
+use tailpost_core::report::finding::Finding;
 use tokio::time::timeout;
 
 use super::connection::{BrokerConnection, ConnectionError};

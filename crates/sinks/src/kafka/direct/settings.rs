@@ -7,11 +7,11 @@ use std::time::Duration;
 
 use rdkafka::ClientConfig;
 use secrecy::SecretString;
-use tailpost_base::config::KafkaConfig;
-use tailpost_base::model::client_cache::ClientCache;
-use tailpost_io::clients::kafka::brokers::BootstrapBrokers;
-use tailpost_io::clients::kafka::connection::client_config;
-use tailpost_io::clients::kafka::login::TokenFeed;
+use tailpost_clients::kafka::brokers::BootstrapBrokers;
+use tailpost_clients::kafka::connection::client_config;
+use tailpost_clients::kafka::login::TokenFeed;
+use tailpost_config::KafkaConfig;
+use tailpost_core::client_cache::ClientCache;
 
 use super::messages::Address;
 use crate::kafka::client::transaction_timeout;

@@ -15,7 +15,7 @@ use kafka_protocol::messages::{
 };
 use kafka_protocol::protocol::StrBytes;
 use rdkafka::types::RDKafkaRespErr;
-use tailpost_base::model::report::error_text::one_line_excerpt;
+use tailpost_core::report::error_text::one_line_excerpt;
 
 use super::batch::compress;
 use super::connection::{BrokerConnection, ConnectionError};

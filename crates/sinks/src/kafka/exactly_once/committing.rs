@@ -6,15 +6,16 @@ use std::time::Duration;
 
 use rdkafka::error::RDKafkaErrorCode;
 use rdkafka::producer::Producer as _;
-use tailpost_base::config::{self, CheckpointTopic};
-use tailpost_base::model::acks::{Acks, Seq};
-use tailpost_base::model::delivery::DeliveryErrorKind;
-use tailpost_base::model::failpoint;
-use tailpost_base::model::position::Position;
-use tailpost_base::model::record::Record;
-use tailpost_io::clients::kafka::transaction::TransactionErrorKind;
-use tailpost_io::stores::checkpoints::CheckpointOwner;
-use tailpost_io::stores::checkpoints::kafka::{PARTITION, PositionRecord};
+use tailpost_clients::kafka::transaction::TransactionErrorKind;
+use tailpost_config as config;
+use tailpost_config::CheckpointTopic;
+use tailpost_core::acks::{Acks, Seq};
+use tailpost_core::delivery::DeliveryErrorKind;
+use tailpost_core::failpoint;
+use tailpost_core::position::Position;
+use tailpost_core::record::Record;
+use tailpost_stores::checkpoints::CheckpointOwner;
+use tailpost_stores::checkpoints::kafka::{PARTITION, PositionRecord};
 use tokio::time::{Instant, timeout_at};
 
 use super::budget::TransactionBudget;

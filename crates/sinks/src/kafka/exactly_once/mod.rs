@@ -7,13 +7,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rdkafka::producer::Producer as _;
-use tailpost_base::config::CheckpointTopic;
-use tailpost_base::model::acks::Seq;
-use tailpost_base::model::delivery::DeliveryError;
-use tailpost_base::model::position::Position;
-use tailpost_base::model::report::finding::Finding;
-use tailpost_io::clients::kafka::checkpoint_topic::ensure_checkpoint_topic;
-use tailpost_io::clients::kafka::metadata::repeat_until_advertised_broker_answers;
+use tailpost_clients::kafka::checkpoint_topic::ensure_checkpoint_topic;
+use tailpost_clients::kafka::metadata::repeat_until_advertised_broker_answers;
+use tailpost_config::CheckpointTopic;
+use tailpost_core::acks::Seq;
+use tailpost_core::delivery::DeliveryError;
+use tailpost_core::position::Position;
+use tailpost_core::report::finding::Finding;
 use tokio::time::sleep;
 
 use super::client::transaction_timeout;
@@ -94,7 +94,7 @@ impl KafkaSink {
                     return Ok(());
                 }
                 Ok(Err(error)) => error,
-                Err(panic) => tailpost_io::clients::kafka::metadata::unavailable_error(panic.to_string()).into(),
+                Err(panic) => tailpost_clients::kafka::metadata::unavailable_error(panic.to_string()).into(),
             };
             if let Some(refusal) = context.producer_failure() {
                 return Err(refusal);

@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicU8, Ordering};
 use std::time::Duration;
 
 use rdkafka::producer::ProducerContext;
-use tailpost_io::clients::kafka::native::calls::flush;
+use tailpost_clients::kafka::native::calls::flush;
 
 use crate::kafka::producer::Producer;
 

@@ -20,10 +20,11 @@ use pipelining::in_flight_limit_overrides;
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 use rdkafka::producer::{Producer as _, PurgeConfig};
 use spreading::{ExtraProducerParts, ExtraProducers};
-use tailpost_base::model::record::Record;
-use tailpost_io::clients::kafka::native::queue::SignalPipe;
-use tailpost_io::clients::kafka::native::topic_handle::TopicHandle;
-use tailpost_io::clients::kafka::transaction::{self, TransactionError};
+use tailpost_clients::kafka::native::queue::SignalPipe;
+use tailpost_clients::kafka::native::topic_handle::TopicHandle;
+use tailpost_clients::kafka::transaction;
+use tailpost_clients::kafka::transaction::TransactionError;
+use tailpost_core::record::Record;
 use tokio::task::{JoinHandle, spawn_blocking};
 use tokio::time::Instant;
 

@@ -18,8 +18,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rdkafka::error::KafkaError;
-use tailpost_base::model::record::Record;
-use tailpost_io::clients::kafka::native::topic_handle::TopicHandle;
+use tailpost_clients::kafka::native::topic_handle::TopicHandle;
+use tailpost_core::record::Record;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 

@@ -7,10 +7,10 @@
 
 use std::ffi::CStr;
 
-use tailpost_base::config;
-use tailpost_base::model::report::finding::Finding;
-use tailpost_io::clients::kafka::connection::client_config;
-use tailpost_io::clients::kafka::native::tuning::needs_brokers_at_creation;
+use tailpost_clients::kafka::connection::client_config;
+use tailpost_clients::kafka::native::tuning::needs_brokers_at_creation;
+use tailpost_config as config;
+use tailpost_core::report::finding::Finding;
 
 use crate::kafka::client::configured_client_property;
 

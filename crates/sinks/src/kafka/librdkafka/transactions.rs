@@ -8,7 +8,8 @@ use std::time::Duration;
 
 use rdkafka::error::RDKafkaErrorCode;
 use rdkafka::producer::Producer as _;
-use tailpost_io::clients::kafka::transaction::{self, TransactionError, TransactionErrorKind};
+use tailpost_clients::kafka::transaction;
+use tailpost_clients::kafka::transaction::{TransactionError, TransactionErrorKind};
 
 use crate::kafka::exactly_once::committing::{TROUBLE, TransactionCall};
 use crate::kafka::producer::Producer;

@@ -4,11 +4,11 @@ use std::time::{Duration, Instant};
 
 use rdkafka::client::{Client, ClientContext};
 use rdkafka::error::RDKafkaErrorCode;
-use tailpost_base::config;
-use tailpost_base::model::delivery::{DeliveryError, DeliveryErrorKind, RecordFault};
-use tailpost_io::clients::kafka::metadata::unavailable_error;
-use tailpost_io::clients::kafka::native::creation::{TopicCreationError, TopicCreationMode, WantedTopic, create_topic};
-use tailpost_io::clients::kafka::native::describe::check_partition_leaders_ready;
+use tailpost_clients::kafka::metadata::unavailable_error;
+use tailpost_clients::kafka::native::creation::{TopicCreationError, TopicCreationMode, WantedTopic, create_topic};
+use tailpost_clients::kafka::native::describe::check_partition_leaders_ready;
+use tailpost_config as config;
+use tailpost_core::delivery::{DeliveryError, DeliveryErrorKind, RecordFault};
 
 /// How long to wait for a topic's partitions: `ONLINE` after the last sign that they are being opened, and `OPENING` in
 /// total.

@@ -1,6 +1,6 @@
 //! The size limit of the dead letters' topic, which must take the events that are too large for their own topic.
 
-use tailpost_io::clients::kafka::settings::KafkaSettings;
+use tailpost_clients::kafka::settings::KafkaSettings;
 
 /// The wanted `max.message.bytes`. Several managed services allow no more.
 const WANTED_LIMIT: u64 = 8 << 20;

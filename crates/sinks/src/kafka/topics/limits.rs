@@ -2,10 +2,10 @@
 
 use std::time::Instant;
 
-use tailpost_base::config;
-use tailpost_base::model::report::finding::Finding;
-use tailpost_io::clients::kafka::metadata::TopicPartitions;
-use tailpost_io::clients::kafka::settings::KafkaSettings;
+use tailpost_clients::kafka::metadata::TopicPartitions;
+use tailpost_clients::kafka::settings::KafkaSettings;
+use tailpost_config as config;
+use tailpost_core::report::finding::Finding;
 
 use super::risks::check_risky_topic_settings;
 use super::timestamps::TimestampRange;

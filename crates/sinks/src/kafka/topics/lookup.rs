@@ -10,17 +10,15 @@ use std::time::{Duration, Instant};
 use rdkafka::error::RDKafkaErrorCode as Code;
 use rdkafka::metadata::Metadata;
 use rdkafka::producer::Producer as _;
-use tailpost_base::config;
-use tailpost_base::model::delivery::{DeliveryError, DeliveryErrorKind, RecordFault};
-use tailpost_io::clients::kafka::metadata::{
-    REQUEST, TopicPartitions, contains_topic, first_broker_id, unavailable_error,
-};
-use tailpost_io::clients::kafka::native::creation::TopicCreationMode;
-use tailpost_io::clients::kafka::native::describe::{
+use tailpost_clients::kafka::metadata::{REQUEST, TopicPartitions, contains_topic, first_broker_id, unavailable_error};
+use tailpost_clients::kafka::native::creation::TopicCreationMode;
+use tailpost_clients::kafka::native::describe::{
     request_broker_settings, request_topic_partitions, request_topic_settings,
 };
-use tailpost_io::clients::kafka::settings::KafkaSettings;
-use tailpost_io::clients::kafka::wait_reason::KafkaLookupError;
+use tailpost_clients::kafka::settings::KafkaSettings;
+use tailpost_clients::kafka::wait_reason::KafkaLookupError;
+use tailpost_config as config;
+use tailpost_core::delivery::{DeliveryError, DeliveryErrorKind, RecordFault};
 
 use super::creation::{create_event_topic, topic_creation_error, wait_for_partitions_online};
 use super::dead_letters::limit_for_new_dead_letter_topic;

@@ -19,11 +19,11 @@ use limits::{BrokerSettings, TopicLimits};
 pub(crate) use lookup::UnknownTopicPolicy;
 use lookup::{LookupResults, TopicLookup};
 use rdkafka::producer::Producer as _;
-use tailpost_base::config;
-use tailpost_base::model::delivery::DeliveryError;
-use tailpost_base::model::record::Record;
-use tailpost_io::clients::kafka::metadata::unavailable_error;
-use tailpost_io::clients::kafka::wait_reason::KafkaLookupError;
+use tailpost_clients::kafka::metadata::unavailable_error;
+use tailpost_clients::kafka::wait_reason::KafkaLookupError;
+use tailpost_config as config;
+use tailpost_core::delivery::DeliveryError;
+use tailpost_core::record::Record;
 use timestamps::now_ms;
 use tokio::task::JoinHandle;
 

@@ -1,8 +1,8 @@
 //! The settings under which Kafka acknowledges a record and may then drop it, or refuses one that seems to fit.
 
-use tailpost_base::model::report::finding::Finding;
-use tailpost_io::clients::kafka::metadata::TopicPartitions;
-use tailpost_io::clients::kafka::settings::KafkaSettings;
+use tailpost_clients::kafka::metadata::TopicPartitions;
+use tailpost_clients::kafka::settings::KafkaSettings;
+use tailpost_core::report::finding::Finding;
 
 const DAY_MS: u64 = 24 * 60 * 60 * 1000;
 

@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
-use tailpost_base::model::record::{Header, Record};
-use tailpost_io::clients::kafka::settings::KafkaSettings;
+use tailpost_clients::kafka::settings::KafkaSettings;
+use tailpost_core::record::{Header, Record};
 
 /// Holds the original timestamp, in milliseconds since 1970.
 const HEADER: &str = "tailpost-timestamp";

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use tailpost_base::model::record::Header;
-use tailpost_base::model::report::error_text::one_line_excerpt;
+use tailpost_core::record::Header;
+use tailpost_core::report::error_text::one_line_excerpt;
 
 use crate::queues::message::header_text;
 use crate::standard_headers::{is_trace_header, with_joined_trace_lists};

@@ -4,8 +4,8 @@ use std::borrow::Cow;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use tailpost_base::config::AwsConfig;
-use tailpost_base::model::record::{OrderingKey, Record};
+use tailpost_config::AwsConfig;
+use tailpost_core::record::{OrderingKey, Record};
 
 use super::attributes::{Attribute, MessageAttributes, as_xml_safe_text};
 use crate::queues::message::{dedup_id, event_id, printable_or_hashed_id};
@@ -89,7 +89,7 @@ mod tests {
 
     use bytes::Bytes;
     use proptest::prelude::*;
-    use tailpost_base::model::record::Header;
+    use tailpost_core::record::Header;
 
     use super::*;
 

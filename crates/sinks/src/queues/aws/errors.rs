@@ -2,9 +2,9 @@
 //!
 //! Only a listed error about one message rejects that message. An error that the table lacks is waited for.
 
-use tailpost_base::model::delivery::RecordFault;
-use tailpost_base::model::report::error_text::one_line_excerpt;
-use tailpost_io::clients::aws::AwsFailure;
+use tailpost_clients::aws::AwsFailure;
+use tailpost_core::delivery::RecordFault;
+use tailpost_core::report::error_text::one_line_excerpt;
 
 use crate::engine::{AttemptFailure, DeliveryVerdict};
 use crate::queues::awaited_topics::not_subscribed_yet;

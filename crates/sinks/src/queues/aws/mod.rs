@@ -14,10 +14,11 @@ use attributes::describe_moved_headers;
 use entry::AwsEntry;
 use errors::{AwsError, AwsErrorCause, CallError};
 pub(super) use preflight::{check_aws_sink, moved_headers_warning};
-use tailpost_base::config::{AwsConfig, AwsService};
-use tailpost_base::model::delivery::{DeliveryError, RecordFault};
-use tailpost_base::model::record::Record;
-use tailpost_io::clients::aws::{self, AwsClient};
+use tailpost_clients::aws;
+use tailpost_clients::aws::AwsClient;
+use tailpost_config::{AwsConfig, AwsService};
+use tailpost_core::delivery::{DeliveryError, RecordFault};
+use tailpost_core::record::Record;
 
 use super::awaited_topics::AwaitedTopics;
 use super::shared_connection::SharedConnection;

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use tailpost_base::config::{AwsConfig, AwsService, Pipeline};
-use tailpost_base::model::delivery::DeliveryError;
-use tailpost_base::model::record::Record;
-use tailpost_base::model::report::finding::Finding;
-use tailpost_io::clients::aws::AwsClient;
+use tailpost_clients::aws::AwsClient;
+use tailpost_config::{AwsConfig, AwsService, Pipeline};
+use tailpost_core::delivery::DeliveryError;
+use tailpost_core::record::Record;
+use tailpost_core::report::finding::Finding;
 
 use super::attributes::describe_moved_headers;
 use super::entry::AwsEntry;

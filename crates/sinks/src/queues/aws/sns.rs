@@ -3,8 +3,8 @@
 use percent_encoding::utf8_percent_encode;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
-use tailpost_io::clients::aws::AwsClient;
-use tailpost_io::clients::http::RESERVED;
+use tailpost_clients::aws::AwsClient;
+use tailpost_clients::http::RESERVED;
 
 use super::BatchAnswer;
 use super::entry::AwsEntry;

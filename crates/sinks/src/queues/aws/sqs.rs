@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use tailpost_io::clients::aws::AwsClient;
+use tailpost_clients::aws::AwsClient;
 
 use super::BatchAnswer;
 use super::entry::AwsEntry;

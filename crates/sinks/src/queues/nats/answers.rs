@@ -1,8 +1,8 @@
 //! The table of JetStream's answers to a message. The codes are those of the server's `errors.json`.
 
 use serde::Deserialize;
-use tailpost_base::model::delivery::RecordFault;
-use tailpost_io::clients::nats::ApiError;
+use tailpost_clients::nats::ApiError;
+use tailpost_core::delivery::RecordFault;
 
 use crate::engine::{AttemptFailure, DeliveryVerdict};
 

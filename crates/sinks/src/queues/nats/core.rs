@@ -2,10 +2,10 @@
 
 use std::sync::{Mutex, PoisonError};
 
-use tailpost_base::config::NatsConfig;
-use tailpost_base::model::delivery::DeliveryError;
-use tailpost_base::model::record::Record;
-use tailpost_io::clients::nats::{CoreNatsPublisher, parse_permission_error};
+use tailpost_clients::nats::{CoreNatsPublisher, parse_permission_error};
+use tailpost_config::NatsConfig;
+use tailpost_core::delivery::DeliveryError;
+use tailpost_core::record::Record;
 
 use super::header_order::with_server_headers_first;
 use super::{build_headers, refuse_invalid_subject, too_large_verdict};

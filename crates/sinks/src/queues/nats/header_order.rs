@@ -41,7 +41,7 @@ fn has_hidden_server_header(headers: &HeaderMap) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use tailpost_io::clients::nats::encode_headers;
+    use tailpost_clients::nats::encode_headers;
 
     use super::*;
 

@@ -7,11 +7,11 @@ use std::time::Duration;
 use async_nats::{HeaderMap, Request, RequestErrorKind};
 use futures_util::StreamExt;
 use futures_util::future::join_all;
-use tailpost_base::config::NatsConfig;
-use tailpost_base::model::delivery::{DeliveryError, DeliveryErrorKind, RecordFault};
-use tailpost_base::model::record::Record;
-use tailpost_io::clients::known_servers::set_randomize_first_server;
-use tailpost_io::clients::nats::{NatsConnection, encode_headers};
+use tailpost_clients::known_servers::set_randomize_first_server;
+use tailpost_clients::nats::{NatsConnection, encode_headers};
+use tailpost_config::NatsConfig;
+use tailpost_core::delivery::{DeliveryError, DeliveryErrorKind, RecordFault};
+use tailpost_core::record::Record;
 use tokio::time::{Instant, timeout_at};
 
 use super::answers::{self, StreamAnswer};

@@ -13,9 +13,9 @@ use async_nats::header::{NATS_EXPECTED_STREAM, NATS_MESSAGE_ID};
 use async_nats::{HeaderMap, HeaderName, HeaderValue};
 pub(super) use jetstream::JetstreamClient;
 pub(super) use preflight::check_nats_sink;
-use tailpost_base::config::NatsConfig;
-use tailpost_base::model::delivery::RecordFault;
-use tailpost_base::model::record::Record;
+use tailpost_config::NatsConfig;
+use tailpost_core::delivery::RecordFault;
+use tailpost_core::record::Record;
 
 pub(super) use self::core::CoreNatsClient;
 use super::message::{dedup_id, header_text};

@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use async_nats::ServerInfo;
-use tailpost_base::config::{NatsConfig, Pipeline};
-use tailpost_base::model::delivery::DeliveryError;
-use tailpost_base::model::report::finding::Finding;
-use tailpost_io::clients::nats::{NatsConnection, StreamSettings};
+use tailpost_clients::nats::{NatsConnection, StreamSettings};
+use tailpost_config::{NatsConfig, Pipeline};
+use tailpost_core::delivery::DeliveryError;
+use tailpost_core::report::finding::Finding;
 
 use super::no_stream_error_text;
 use super::runs::{choose_ordered_batch_method, is_too_old_for_ordered_batches};

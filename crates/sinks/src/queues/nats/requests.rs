@@ -7,7 +7,7 @@ use std::mem;
 
 use futures_util::FutureExt;
 use futures_util::stream::FuturesUnordered;
-use tailpost_base::model::acks::Seq;
+use tailpost_core::acks::Seq;
 use tokio::task::unconstrained;
 
 use crate::engine::DeliveryJob;

@@ -7,11 +7,12 @@ use percent_encoding::utf8_percent_encode;
 use reqwest::header::CONTENT_TYPE;
 use reqwest::{Client, Url};
 use serde_json::Value;
-use tailpost_base::config::PubsubConfig;
-use tailpost_base::model::delivery::DeliveryError;
-use tailpost_base::model::report::error_text::error_chain;
-use tailpost_io::clients::google::{GoogleToken, GoogleTokens};
-use tailpost_io::clients::http::{self as http_client, HttpClientError, RESERVED};
+use tailpost_clients::google::{GoogleToken, GoogleTokens};
+use tailpost_clients::http as http_client;
+use tailpost_clients::http::{HttpClientError, RESERVED};
+use tailpost_config::PubsubConfig;
+use tailpost_core::delivery::DeliveryError;
+use tailpost_core::report::error_text::error_chain;
 
 use super::errors::{CallError, PubsubError};
 

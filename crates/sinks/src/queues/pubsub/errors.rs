@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use tailpost_base::model::delivery::{DeliveryError, RecordFault};
-use tailpost_base::model::report::error_text::one_line_excerpt;
+use tailpost_core::delivery::{DeliveryError, RecordFault};
+use tailpost_core::report::error_text::one_line_excerpt;
 
 use crate::engine::{AttemptFailure, DeliveryVerdict};
 use crate::queues::awaited_topics::not_subscribed_yet;

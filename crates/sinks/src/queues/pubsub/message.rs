@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use serde::Serialize;
-use tailpost_base::config::PubsubConfig;
-use tailpost_base::model::delivery::{DeliveryError, DeliveryErrorKind, RecordFault};
-use tailpost_base::model::record::{Header, OrderingKey, Record};
+use tailpost_config::PubsubConfig;
+use tailpost_core::delivery::{DeliveryError, DeliveryErrorKind, RecordFault};
+use tailpost_core::record::{Header, OrderingKey, Record};
 
 use crate::queues::message::header_text;
 use crate::standard_headers::{CloudEventsBinding, alias_headers, with_joined_trace_lists};
@@ -137,7 +137,7 @@ fn find_broken_limit(message: &PubsubMessage<'_>) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
-    use tailpost_base::model::record::Header;
+    use tailpost_core::record::Header;
 
     use super::*;
 

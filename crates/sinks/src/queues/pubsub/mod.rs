@@ -11,8 +11,8 @@ use errors::{CallError, PubsubErrorCause};
 pub(super) use preflight::check_pubsub_sink;
 use preflight::{Readers, find_readers};
 use subscriptions::SubscriptionWatch;
-use tailpost_base::config::{OrderingConfig, PubsubConfig};
-use tailpost_base::model::delivery::DeliveryError;
+use tailpost_config::{OrderingConfig, PubsubConfig};
+use tailpost_core::delivery::DeliveryError;
 
 use super::awaited_topics::AwaitedTopics;
 use super::shared_connection::{ConnectionLease, SharedConnection};

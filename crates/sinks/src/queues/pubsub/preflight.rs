@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
-use tailpost_base::config::{OrderingConfig, Pipeline, PubsubConfig};
-use tailpost_base::model::delivery::DeliveryError;
-use tailpost_base::model::report::finding::Finding;
+use tailpost_config::{OrderingConfig, Pipeline, PubsubConfig};
+use tailpost_core::delivery::DeliveryError;
+use tailpost_core::report::finding::Finding;
 
 use super::api::{PubsubApi, topic_path};
 use super::errors::{CallError, PubsubErrorCause};

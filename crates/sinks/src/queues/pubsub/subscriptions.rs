@@ -5,8 +5,8 @@ use std::collections::HashMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use tailpost_base::config::OrderingConfig;
-use tailpost_base::model::report::finding::FindingLevel;
+use tailpost_config::OrderingConfig;
+use tailpost_core::report::finding::FindingLevel;
 use tokio::time::Instant;
 
 use super::api::PubsubApi;

@@ -16,9 +16,9 @@ use lapin::types::{AMQPValue, FieldTable, LongString, ShortString};
 use lapin::{BasicProperties, Channel, Confirmation, ErrorKind, PublisherConfirm};
 pub(super) use preflight::{check_rabbitmq_sink, non_persistent_warning};
 use probes::RejectedTopicProbes;
-use tailpost_base::config::RabbitmqConfig;
-use tailpost_base::model::delivery::{DeliveryError, RecordFault};
-use tailpost_base::model::record::{Header, Record};
+use tailpost_config::RabbitmqConfig;
+use tailpost_core::delivery::{DeliveryError, RecordFault};
+use tailpost_core::record::{Header, Record};
 
 use super::message::{event_id, printable_or_hashed_id};
 use super::shared_connection::SharedConnection;

@@ -6,9 +6,9 @@ use std::collections::BTreeSet;
 use lapin::ExchangeKind;
 use lapin::options::{ExchangeDeclareOptions, QueueDeclareOptions};
 use lapin::types::FieldTable;
-use tailpost_base::config::RabbitmqConfig;
-use tailpost_base::model::delivery::DeliveryError;
-use tailpost_base::model::report::finding::Finding;
+use tailpost_config::RabbitmqConfig;
+use tailpost_core::delivery::DeliveryError;
+use tailpost_core::report::finding::Finding;
 
 use super::SHORT;
 use super::connection::AmqpConnection;

@@ -7,7 +7,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tailpost_base::model::record::Record;
+use tailpost_core::record::Record;
 use tokio::time::Instant;
 
 use crate::queues::message::event_id;

@@ -2,10 +2,10 @@
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use tailpost_base::config::{RedisConfig, RedisEntry, RedisTrim};
-use tailpost_base::model::delivery::{DeliveryError, DeliveryErrorKind, RecordFault};
-use tailpost_base::model::record::Record;
-use tailpost_io::clients::redis::{PackedCommands, RedisConnection, RedisFailure};
+use tailpost_clients::redis::{PackedCommands, RedisConnection, RedisFailure};
+use tailpost_config::{RedisConfig, RedisEntry, RedisTrim};
+use tailpost_core::delivery::{DeliveryError, DeliveryErrorKind, RecordFault};
+use tailpost_core::record::Record;
 
 /// The default of `proto-max-bulk-len`.
 const LONGEST_TEXT: usize = 512 << 20;
@@ -86,10 +86,7 @@ pub(super) fn check_record_size(record: &Record, limit: usize) -> Result<(), Del
 
 /// Fails unless the answer to `TYPE` allows an `XADD` to this key.
 pub(super) fn require_stream_or_missing_key(stream: &str, answer: &redis::Value) -> Result<(), DeliveryError> {
-    match tailpost_io::clients::redis::reply_text(answer)
-        .unwrap_or_default()
-        .as_str()
-    {
+    match tailpost_clients::redis::reply_text(answer).unwrap_or_default().as_str() {
         "stream" | "none" => Ok(()),
         found => Err(DeliveryError::new(
             DeliveryErrorKind::Record(RecordFault::Refused),

@@ -3,11 +3,11 @@
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 
-use tailpost_base::config::{RedisConfig, RedisTopology};
-use tailpost_base::model::delivery::DeliveryError;
-use tailpost_base::model::report::finding::Finding;
-use tailpost_base::model::report::plural::count_of;
-use tailpost_io::clients::redis::{RedisConnection, RedisNodes, hash_slot, reply_text};
+use tailpost_clients::redis::{RedisConnection, RedisNodes, hash_slot, reply_text};
+use tailpost_config::{RedisConfig, RedisTopology};
+use tailpost_core::delivery::DeliveryError;
+use tailpost_core::report::finding::Finding;
+use tailpost_core::report::plural::count_of;
 
 use super::{entry, trim};
 

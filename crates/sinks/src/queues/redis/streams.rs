@@ -3,12 +3,12 @@
 use std::ops::RangeInclusive;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use tailpost_base::config::{RedisConfig, RedisTopology, cluster_hash_tag};
-use tailpost_base::model::delivery::{DeliveryError, DeliveryErrorKind};
-use tailpost_base::status::PipelineStatus;
-use tailpost_io::clients::redis::{
+use tailpost_clients::redis::{
     PackedCommands, RedisConnection, RedisFailure, RedisNodes, hash_slot, spawn_replica_watch,
 };
+use tailpost_config::{RedisConfig, RedisTopology, cluster_hash_tag};
+use tailpost_core::delivery::{DeliveryError, DeliveryErrorKind};
+use tailpost_core::status::PipelineStatus;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::entry;

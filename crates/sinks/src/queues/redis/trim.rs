@@ -3,9 +3,9 @@
 use std::collections::HashSet;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use tailpost_base::config::{Pipeline, QueueTarget, RedisConfig, RedisTrim};
-use tailpost_base::model::delivery::DeliveryError;
-use tailpost_io::clients::redis::{NEEDS_MINID, RedisConnection, RedisFailure, RedisNodes, hash_slot};
+use tailpost_clients::redis::{NEEDS_MINID, RedisConnection, RedisFailure, RedisNodes, hash_slot};
+use tailpost_config::{Pipeline, QueueTarget, RedisConfig, RedisTrim};
+use tailpost_core::delivery::DeliveryError;
 
 use super::entry;
 

@@ -9,12 +9,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use redis::Pipeline;
-use tailpost_base::model::acks::{Acks, Seq};
-use tailpost_base::model::dead_letter::DeadLetter;
-use tailpost_base::model::delivery::{DeliveryError, DeliveryErrorKind};
-use tailpost_base::model::failpoint;
-use tailpost_io::clients::redis::{PackedCommands, RedisConnection};
-use tailpost_io::stores::shared::new_owner_id;
+use tailpost_clients::redis::{PackedCommands, RedisConnection};
+use tailpost_core::acks::{Acks, Seq};
+use tailpost_core::dead_letter::DeadLetter;
+use tailpost_core::delivery::{DeliveryError, DeliveryErrorKind};
+use tailpost_core::failpoint;
+use tailpost_stores::shared::new_owner_id;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use tailpost_base::config::Pipeline;
-use tailpost_base::model::position::{FirstRun, HighestKeys, OutboxHistory, Position, RetentionWindow, RowsBeforeGap};
-use tailpost_base::model::row::Table;
+use tailpost_config::Pipeline;
+use tailpost_core::position::{FirstRun, HighestKeys, OutboxHistory, Position, RetentionWindow, RowsBeforeGap};
+use tailpost_core::row::Table;
 
 use crate::backfill::plan::leaves_rows_out;
 use crate::replay::PublishHistory;

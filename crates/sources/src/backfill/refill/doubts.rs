@@ -5,10 +5,10 @@
 
 use std::time::Duration;
 
-use tailpost_base::config::Pipeline;
-use tailpost_base::config::syntax::quantity::format_duration;
-use tailpost_base::model::report::diagnosis::Diagnosis;
-use tailpost_base::model::report::plural::count_of;
+use tailpost_config::Pipeline;
+use tailpost_config::syntax::quantity::format_duration;
+use tailpost_core::report::diagnosis::Diagnosis;
+use tailpost_core::report::plural::count_of;
 
 use super::bounds::SHORTEST_SAFE_AGE;
 

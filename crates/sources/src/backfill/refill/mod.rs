@@ -14,11 +14,11 @@ pub(crate) mod survey;
 
 use decision::{GapFacts, RefillDecision};
 use survey::{PipelinePast, RefillSurvey};
-use tailpost_base::config::Pipeline;
-use tailpost_base::model::position::{HighestKeys, Horizon, Position, RecoveryFlag, RowsBeforeGap};
-use tailpost_base::model::report::diagnosis::Diagnosis;
-use tailpost_base::model::report::error_text::error_chain;
-use tailpost_base::model::report::plural::count_of;
+use tailpost_config::Pipeline;
+use tailpost_core::position::{HighestKeys, Horizon, Position, RecoveryFlag, RowsBeforeGap};
+use tailpost_core::report::diagnosis::Diagnosis;
+use tailpost_core::report::error_text::error_chain;
+use tailpost_core::report::plural::count_of;
 
 use crate::error::{GapKind, WayKind};
 use crate::{PipelineIdentity, RecoveryAction, Rows, SourceError, TableError};

@@ -1,10 +1,10 @@
 //! The lines of `tailpost check` about a refill.
 
-use tailpost_base::config::Pipeline;
-use tailpost_base::model::position::Position;
-use tailpost_base::model::report::diagnosis::Diagnosis;
-use tailpost_base::model::report::error_text::error_chain;
-use tailpost_base::model::report::finding::Finding;
+use tailpost_config::Pipeline;
+use tailpost_core::position::Position;
+use tailpost_core::report::diagnosis::Diagnosis;
+use tailpost_core::report::error_text::error_chain;
+use tailpost_core::report::finding::Finding;
 
 use super::doubts::{RowsToRefill, doubts_about_pipeline};
 use super::survey::{PipelinePast, RefillOutlook};

@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use tailpost_base::config::Pipeline;
-use tailpost_base::model::position::{HighestKeys, Horizon, Position, RowsBeforeGap};
-use tailpost_base::model::report::diagnosis::Diagnosis;
-use tailpost_base::model::report::plural::count_of;
-use tailpost_base::model::row::Table;
+use tailpost_config::Pipeline;
+use tailpost_core::position::{HighestKeys, Horizon, Position, RowsBeforeGap};
+use tailpost_core::report::diagnosis::Diagnosis;
+use tailpost_core::report::plural::count_of;
+use tailpost_core::row::Table;
 
 use super::bounds::OutboxPast;
 use super::doubts::{OutboxOutlook, RowsToRefill, doubts_about_pipeline};

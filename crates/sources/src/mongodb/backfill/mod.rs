@@ -13,11 +13,11 @@ use futures_util::future::BoxFuture;
 pub(super) use plan::parse_filter;
 use sample::DocumentSampler;
 use snapshot::DocumentSnapshot;
-use tailpost_base::config::{MongodbSourceConfig, SourceConfig};
-use tailpost_base::model::event::Change;
-use tailpost_base::model::position::RowIdentity;
-use tailpost_base::model::report::plural::count_of;
-use tailpost_base::model::row::CellValue;
+use tailpost_config::{MongodbSourceConfig, SourceConfig};
+use tailpost_core::event::Change;
+use tailpost_core::position::RowIdentity;
+use tailpost_core::report::plural::count_of;
+use tailpost_core::row::CellValue;
 
 use super::collections::fetch_outbox_sizes;
 use crate::backfill::BackfillPlan;

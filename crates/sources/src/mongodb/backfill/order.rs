@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use bson::{Bson, Document, RawBsonRef, RawDocument, RawDocumentBuf, doc};
-use tailpost_base::config::{MongodbSourceConfig, ProcessorConfig};
-use tailpost_base::model::hex;
-use tailpost_base::model::position::TableCursor;
-use tailpost_base::model::row::Table;
+use tailpost_config::{MongodbSourceConfig, ProcessorConfig};
+use tailpost_core::hex;
+use tailpost_core::position::TableCursor;
+use tailpost_core::row::Table;
 
 use crate::TableError;
 use crate::backfill::cursor_cipher::{CursorCipher, is_any_column_masked};
@@ -70,7 +70,7 @@ impl DocumentOrder {
     /// The value is the sort key in hexadecimal digits, so that it keeps its types.
     pub(crate) fn cursor_at(&self, key: &RawDocument) -> Result<TableCursor, TableError> {
         let mut digits = Vec::new();
-        tailpost_base::json::write_hex(&mut digits, key.as_bytes());
+        tailpost_json::write_hex(&mut digits, key.as_bytes());
         let values = vec![String::from_utf8_lossy(&digits).into_owned()];
         let cipher = self.cipher.as_ref().filter(|_| self.is_masked);
         Ok(TableCursor {

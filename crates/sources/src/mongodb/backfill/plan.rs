@@ -3,17 +3,16 @@
 use std::sync::Arc;
 
 use bson::{Document, doc};
-use tailpost_base::config::{BackfillConfig, MongodbSourceConfig, Pipeline};
-use tailpost_base::model::position::{BackfillScope, TableCursor};
-use tailpost_base::model::row::{NameCase, Table};
+use tailpost_config::{BackfillConfig, MongodbSourceConfig, Pipeline};
+use tailpost_core::position::{BackfillScope, TableCursor};
+use tailpost_core::row::{NameCase, Table};
 
 use super::order::{DocumentOrder, value_at_path};
-use crate::SourceError;
-use crate::TableError;
 use crate::backfill::plan::named_order;
 use crate::backfill::{BackfillPlan, BackfillPurpose};
 use crate::mongodb::collections::run_side_by_side;
 use crate::mongodb::{Collection, DocumentDecoder, MongodbError, MongodbServer, parse_extended_json};
+use crate::{SourceError, TableError};
 
 pub(crate) struct CollectionToRead {
     pub(crate) collection: Collection,

@@ -1,9 +1,9 @@
 //! The lines of `tailpost check` about the documents that the outboxes already have.
 
-use tailpost_base::config::MongodbSourceConfig;
-use tailpost_base::model::report::finding::Finding;
-use tailpost_base::model::report::plural::count_of;
-use tailpost_base::model::row::NameCase;
+use tailpost_config::MongodbSourceConfig;
+use tailpost_core::report::finding::Finding;
+use tailpost_core::report::plural::count_of;
+use tailpost_core::row::NameCase;
 
 use crate::SourceError;
 use crate::backfill::preflight::{BACKFILL, EXISTING, ExistingRowsCheck, describe_unsent_rows};

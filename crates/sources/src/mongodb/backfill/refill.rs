@@ -2,18 +2,17 @@
 
 use bson::oid::ObjectId;
 use bson::{DateTime, Document, doc};
-use tailpost_base::config::{MongodbSourceConfig, MongodbStart};
-use tailpost_base::model::position::RowsBeforeGap;
-use tailpost_base::model::report::diagnosis::Diagnosis;
+use tailpost_config::{MongodbSourceConfig, MongodbStart};
+use tailpost_core::position::RowsBeforeGap;
+use tailpost_core::report::diagnosis::Diagnosis;
 
 use super::plan::CollectionToRead;
-use crate::SourceError;
-use crate::TableError;
 use crate::backfill::refill::bounds::{OutboxPast, RowBound};
 use crate::backfill::refill::doubts::{OutboxOutlook, OutboxTraits, OutboxWords, RowsToRefill};
 use crate::backfill::refill::survey::{PipelinePast, RefillOutlook, RefillSurvey};
 use crate::mongodb::MongodbServer;
 use crate::mongodb::collections::run_side_by_side;
+use crate::{SourceError, TableError};
 
 const WORDS: OutboxWords = OutboxWords {
     rows: "documents",

@@ -2,20 +2,19 @@
 
 use bson::{RawBsonRef, RawDocument, doc};
 use jiff::Timestamp;
-use tailpost_base::config::MongodbSourceConfig;
-use tailpost_base::model::position::{OutboxHistory, RowIdentity};
-use tailpost_base::model::time::time_format::TimeFormat;
+use tailpost_config::MongodbSourceConfig;
+use tailpost_core::position::{OutboxHistory, RowIdentity};
+use tailpost_core::time::time_format::TimeFormat;
 
 use super::document_identity;
 use super::order::value_at_path;
 use super::plan::{CollectionToRead, parse_filter};
-use crate::SourceError;
-use crate::TableError;
 use crate::backfill::RowReplay;
 use crate::backfill::inserted::InsertedRows;
 use crate::mongodb::collections::ReadTime;
 use crate::mongodb::{DocumentDecoder, MongodbServer, documents_of};
 use crate::replay::{ReplayedTable, truncate_to_second};
+use crate::{SourceError, TableError};
 
 /// The replay of one collection.
 pub(crate) struct ReplayedDocuments<'a> {

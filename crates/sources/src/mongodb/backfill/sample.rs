@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use jiff::Timestamp;
-use tailpost_base::config::{BackfillConfig, MongodbSourceConfig};
-use tailpost_base::model::event::{Change, ChangeEvent, Operation, SelectedAs};
-use tailpost_base::model::position::{BackfilledRow, DatabaseKind, EventPosition, RowIdentity};
+use tailpost_config::{BackfillConfig, MongodbSourceConfig};
+use tailpost_core::event::{Change, ChangeEvent, Operation, SelectedAs};
+use tailpost_core::position::{BackfilledRow, DatabaseKind, EventPosition, RowIdentity};
 
 use super::document_identity;
 use super::plan::parse_filter;

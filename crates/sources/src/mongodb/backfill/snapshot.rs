@@ -7,10 +7,10 @@ use std::collections::HashMap;
 
 use async_trait::async_trait;
 use bson::{Bson, RawDocument, RawDocumentBuf, doc};
-use tailpost_base::config::MongodbSourceConfig;
-use tailpost_base::model::event::SelectedAs;
-use tailpost_base::model::position::{LogPosition, RowIdentity};
-use tailpost_base::model::report::plural::{agree, count_of};
+use tailpost_config::MongodbSourceConfig;
+use tailpost_core::event::SelectedAs;
+use tailpost_core::position::{LogPosition, RowIdentity};
+use tailpost_core::report::plural::{agree, count_of};
 
 use super::document_identity;
 use super::listing::KeyListing;

@@ -3,11 +3,9 @@
 use std::mem;
 use std::sync::Arc;
 
-use tailpost_base::model::event::{
-    Change, ChangeEvent, ChangeOrigin, Operation, OversizedChange, RowChange, SelectedAs,
-};
-use tailpost_base::model::row::{CellValue, NameCase, Row, Table};
-use tailpost_base::model::skip::SkipReason;
+use tailpost_core::event::{Change, ChangeEvent, ChangeOrigin, Operation, OversizedChange, RowChange, SelectedAs};
+use tailpost_core::row::{CellValue, NameCase, Row, Table};
+use tailpost_core::skip::SkipReason;
 
 use super::BinlogAssembler;
 use super::columns::TableWithPlan;

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use tailpost_base::model::event::SelectedAs;
-use tailpost_base::model::position::{KeptTable, TableId};
+use tailpost_core::event::SelectedAs;
+use tailpost_core::position::{KeptTable, TableId};
 
 use super::BinlogAssembler;
 use super::open_transaction::OpenTransaction;

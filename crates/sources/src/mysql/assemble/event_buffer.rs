@@ -7,8 +7,8 @@
 
 use std::collections::VecDeque;
 
-use tailpost_base::model::event::ChangeEvent;
-use tailpost_base::model::skip::{SkipCounts, SkipReason};
+use tailpost_core::event::ChangeEvent;
+use tailpost_core::skip::{SkipCounts, SkipReason};
 
 /// Default limit on the bytes buffered for one transaction, including each event's memory overhead.
 pub(crate) const MAX_HELD_BYTES: usize = 8 << 20;

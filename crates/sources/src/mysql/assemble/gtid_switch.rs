@@ -3,8 +3,8 @@
 
 use std::mem;
 
-use tailpost_base::model::position::gtid::GtidSet;
-use tailpost_base::model::position::{LogCoordinates, MysqlBase};
+use tailpost_core::position::gtid::GtidSet;
+use tailpost_core::position::{LogCoordinates, MysqlBase};
 
 use super::BinlogAssembler;
 

@@ -30,11 +30,11 @@ use bytes::Bytes;
 use event_buffer::{TransactionEventBuffer, event_memory_bytes};
 use open_transaction::OpenTransaction;
 use tables::BinlogTables;
-use tailpost_base::model::batch::LogBatch;
-use tailpost_base::model::event::ChangeEvent;
-use tailpost_base::model::position::gtid::{GtidSet, MariadbGtids};
-use tailpost_base::model::position::{BinlogCoordinates, FileMark, MysqlBase, MysqlPosition, Position};
-use tailpost_base::model::skip::SkipCounts;
+use tailpost_core::batch::LogBatch;
+use tailpost_core::event::ChangeEvent;
+use tailpost_core::position::gtid::{GtidSet, MariadbGtids};
+use tailpost_core::position::{BinlogCoordinates, FileMark, MysqlBase, MysqlPosition, Position};
+use tailpost_core::skip::SkipCounts;
 use xa::PreparedTransactions;
 
 pub(super) use self::change::rows_kind_to_operation;

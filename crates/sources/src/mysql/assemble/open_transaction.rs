@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use tailpost_base::model::position::{
+use tailpost_core::position::{
     BinlogCoordinates, EventPosition, MysqlEventPosition, MysqlPartial, MysqlPosition, MysqlTransaction, RowCounts,
     TransactionId,
 };

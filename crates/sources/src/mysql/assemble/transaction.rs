@@ -3,7 +3,7 @@
 use std::mem;
 use std::sync::Arc;
 
-use tailpost_base::model::position::{
+use tailpost_core::position::{
     BinlogCoordinates, EventPosition, LastTransaction, MysqlBase, MysqlTransaction, RereadFrom, TransactionId,
 };
 

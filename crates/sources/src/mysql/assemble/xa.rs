@@ -6,8 +6,8 @@
 
 use std::sync::Arc;
 
-use tailpost_base::model::event::ChangeEvent;
-use tailpost_base::model::position::{RereadFrom, TransactionId};
+use tailpost_core::event::ChangeEvent;
+use tailpost_core::position::{RereadFrom, TransactionId};
 
 use crate::mysql::binlog::xid::Xid;
 

@@ -46,6 +46,5 @@ pub(crate) use large_event::LargeRowsEventBody;
 pub(crate) use mariadb::MariadbGtidEvent;
 pub(crate) use payload::{PayloadEvent, PayloadReader};
 pub(crate) use position_events::{Heartbeat, HeartbeatPosition};
-pub(crate) use rows::RowsEvent;
-pub(crate) use rows::{RowsHeader, RowsKind};
+pub(crate) use rows::{RowsEvent, RowsHeader, RowsKind};
 pub(crate) use statement::QueryEvent;

@@ -6,7 +6,7 @@
 use std::fmt;
 
 use bytes::{Buf, TryGetError};
-use tailpost_base::model::hex;
+use tailpost_core::hex;
 
 /// Maximum size in bytes of each part of an XA id: the global transaction id and the branch qualifier.
 const MAX_PART_LEN: usize = 64;

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use bytes::{BufMut, BytesMut};
-use tailpost_base::model::position::{BinlogCoordinates, MysqlBase};
+use tailpost_core::position::{BinlogCoordinates, MysqlBase};
 
 use super::server::{Flavor, quote_literal};
 use crate::mysql::start::session::HEARTBEAT;
@@ -101,7 +101,7 @@ fn write_binlog_dump_command(out: &mut BytesMut, server_id: u32, pos: u64, file:
 
 #[cfg(test)]
 mod tests {
-    use tailpost_base::model::position::{ByFile, MysqlPosition, ServerIdentity};
+    use tailpost_core::position::{ByFile, MysqlPosition, ServerIdentity};
 
     use super::*;
 

@@ -1,8 +1,8 @@
 //! Interprets the errors that a server sends instead of binlog events.
 
 use bytes::Bytes;
-use tailpost_io::clients::mysql::MysqlClientError;
-use tailpost_io::clients::mysql::packet::MysqlServerError;
+use tailpost_clients::mysql::MysqlClientError;
+use tailpost_clients::mysql::packet::MysqlServerError;
 
 use crate::mysql::error::MysqlError;
 use crate::mysql::stream::BinlogStreamOptions;

@@ -4,11 +4,11 @@ use std::fmt;
 use std::sync::Arc;
 
 use rustls::ClientConfig;
-use tailpost_base::config::{MysqlDsn, MysqlHost};
-use tailpost_base::model::report::error_text::error_chain;
-use tailpost_io::clients::mysql::MysqlClientError;
-use tailpost_io::clients::mysql::client::MysqlClient;
-use tailpost_io::clients::tls;
+use tailpost_clients::mysql::MysqlClientError;
+use tailpost_clients::mysql::client::MysqlClient;
+use tailpost_clients::tls;
+use tailpost_config::{MysqlDsn, MysqlHost};
+use tailpost_core::report::error_text::error_chain;
 
 use super::server::ServerVariables;
 use crate::mysql::error::MysqlError;

@@ -1,6 +1,6 @@
 //! Finds out whether a server applies the transactions of other servers, and whether that work has stopped.
 
-use tailpost_io::clients::mysql::client::MysqlClient;
+use tailpost_clients::mysql::client::MysqlClient;
 
 use super::server::ServerVariables;
 use crate::mysql::error::MysqlError;

@@ -4,13 +4,12 @@ use std::collections::HashMap;
 use std::str::FromStr;
 use std::sync::Arc;
 
-use tailpost_base::config::NamePattern;
-use tailpost_base::model::position::gtid::{GtidSet, MariadbGtid, MariadbGtids};
-use tailpost_base::model::position::{BinlogCoordinates, ServerIdentity};
-use tailpost_base::model::row::NameCase;
-use tailpost_io::clients::mysql::MysqlClientError;
-use tailpost_io::clients::mysql::client::MysqlClient;
-use tailpost_io::clients::mysql::{accepts_writes, strip_mariadb_prefix};
+use tailpost_clients::mysql::client::MysqlClient;
+use tailpost_clients::mysql::{MysqlClientError, accepts_writes, strip_mariadb_prefix};
+use tailpost_config::NamePattern;
+use tailpost_core::position::gtid::{GtidSet, MariadbGtid, MariadbGtids};
+use tailpost_core::position::{BinlogCoordinates, ServerIdentity};
+use tailpost_core::row::NameCase;
 
 use super::managed;
 use crate::DatabaseHosting;

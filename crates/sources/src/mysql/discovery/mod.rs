@@ -4,11 +4,10 @@ mod setup;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use tailpost_base::config::MysqlDsn;
-use tailpost_base::config::SourceConfig;
-use tailpost_io::clients::mysql::MysqlClientError;
-use tailpost_io::clients::mysql::account::query_user_at_host;
-use tailpost_io::clients::mysql::client::MysqlClient;
+use tailpost_clients::mysql::MysqlClientError;
+use tailpost_clients::mysql::account::query_user_at_host;
+use tailpost_clients::mysql::client::MysqlClient;
+use tailpost_config::{MysqlDsn, SourceConfig};
 
 use super::connection::endpoint::MysqlEndpoint;
 use super::connection::server::{Flavor, flavor_from_version, query_binlog_files, quote_literal};

@@ -1,6 +1,6 @@
 //! Applies DDL statements to the known columns of tables.
 
-use tailpost_base::model::position::{CheckpointTables, DescribedColumn, KeptTable};
+use tailpost_core::position::{CheckpointTables, DescribedColumn, KeptTable};
 
 use crate::mysql::sql::ddl::{AlterClause, ColumnPosition, Ddl, ParsedColumn};
 

@@ -6,7 +6,7 @@
 
 use std::cmp::Ordering;
 
-use tailpost_base::model::position::KeptTable;
+use tailpost_core::position::KeptTable;
 
 use super::undo_ddl::InferredColumns;
 use super::{MapWithoutColumnNames, ResolvedColumns};

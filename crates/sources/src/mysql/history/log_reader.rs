@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use bytes::{Buf, Bytes, BytesMut};
-use tailpost_base::model::position::{BinlogCoordinates, ByFile, MysqlBase, TransactionId};
-use tailpost_io::clients::mysql::MysqlClientError;
-use tailpost_io::clients::mysql::client::BinlogDumpConnection;
-use tailpost_io::clients::mysql::packet::{HEADER_BYTES, MAX_PAYLOAD, MysqlServerError, payload_len};
+use tailpost_clients::mysql::MysqlClientError;
+use tailpost_clients::mysql::client::BinlogDumpConnection;
+use tailpost_clients::mysql::packet::{HEADER_BYTES, MAX_PAYLOAD, MysqlServerError, payload_len};
+use tailpost_core::position::{BinlogCoordinates, ByFile, MysqlBase, TransactionId};
 use tokio::io::AsyncReadExt;
 use tokio::time::timeout;
 

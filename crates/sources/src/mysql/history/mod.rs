@@ -23,8 +23,8 @@ mod tracker;
 mod undo_ddl;
 
 pub(super) use resolver::ColumnNameResolver;
-use tailpost_base::model::event::UnreadableReason;
-use tailpost_base::model::position::{BinlogCoordinates, DescribedColumn, KeptTable};
+use tailpost_core::event::UnreadableReason;
+use tailpost_core::position::{BinlogCoordinates, DescribedColumn, KeptTable};
 pub(super) use tracker::{InitialTableDefinition, SchemaTracker};
 
 use super::rows::TableMap;

@@ -3,9 +3,9 @@
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 
-use tailpost_base::model::event::UnreadableReason;
-use tailpost_base::model::position::{BinlogCoordinates, CheckpointTables, KeptTable, LogCoordinates, TableId};
-use tailpost_base::model::report::error_text::error_chain;
+use tailpost_core::event::UnreadableReason;
+use tailpost_core::position::{BinlogCoordinates, CheckpointTables, KeptTable, LogCoordinates, TableId};
+use tailpost_core::report::error_text::error_chain;
 
 use super::choose_columns::{LaterTableChanges, choose_tracked_or_inferred_columns};
 use super::log_reader::LogReader;

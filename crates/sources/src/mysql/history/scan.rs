@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use tailpost_base::model::position::{BinlogCoordinates, LogCoordinates};
+use tailpost_core::position::{BinlogCoordinates, LogCoordinates};
 
 use super::MapWithoutColumnNames;
 use super::log_reader::LogReader;

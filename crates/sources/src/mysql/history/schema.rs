@@ -2,9 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use tailpost_base::model::position::{BinlogCoordinates, KeptTable, LogCoordinates};
-use tailpost_io::clients::mysql::MysqlClientError;
-use tailpost_io::clients::mysql::client::MysqlClient;
+use tailpost_clients::mysql::MysqlClientError;
+use tailpost_clients::mysql::client::MysqlClient;
+use tailpost_core::position::{BinlogCoordinates, KeptTable, LogCoordinates};
 
 use crate::mysql::assemble::tables::TableLookupResult;
 use crate::mysql::connection::catalog::{CatalogQuery, open_tables};

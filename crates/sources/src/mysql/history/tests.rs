@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use proptest::prelude::*;
-use tailpost_base::config::NamePattern;
-use tailpost_base::model::position::CheckpointTables;
+use tailpost_config::NamePattern;
+use tailpost_core::position::CheckpointTables;
 
 use super::*;
 use crate::mysql::rows::TableMapFlavor;

@@ -3,8 +3,8 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use tailpost_base::model::event::SelectedAs;
-use tailpost_base::model::position::{BinlogCoordinates, CheckpointTables, KeptTable, LogCoordinates};
+use tailpost_core::event::SelectedAs;
+use tailpost_core::position::{BinlogCoordinates, CheckpointTables, KeptTable, LogCoordinates};
 
 use super::apply_ddl;
 use crate::mysql::sql::ddl::{Ddl, split_schema_and_table};

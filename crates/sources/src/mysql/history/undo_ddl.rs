@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use tailpost_base::model::position::{BinlogCoordinates, DescribedColumn, KeptTable};
+use tailpost_core::position::{BinlogCoordinates, DescribedColumn, KeptTable};
 
 use super::ResolvedColumns;
 use crate::mysql::rows::TableMap;

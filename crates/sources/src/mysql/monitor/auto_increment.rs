@@ -1,7 +1,7 @@
 //! Finds the AUTO_INCREMENT columns that give different rows the same number. The binlog does not show them.
 
-use tailpost_base::model::row::Table;
-use tailpost_io::clients::mysql::client::MysqlClient;
+use tailpost_clients::mysql::client::MysqlClient;
+use tailpost_core::row::Table;
 
 use crate::mysql::connection::endpoint::MysqlEndpoint;
 use crate::mysql::connection::server::quote_literal;

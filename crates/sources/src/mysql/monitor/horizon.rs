@@ -2,8 +2,8 @@
 //! PROCESS.
 
 use jiff::Timestamp;
-use tailpost_io::clients::mysql::MysqlClientError;
-use tailpost_io::clients::mysql::client::MysqlClient;
+use tailpost_clients::mysql::MysqlClientError;
+use tailpost_clients::mysql::client::MysqlClient;
 
 use crate::horizons::OpenTransactions;
 use crate::mysql::connection::role::{ReplicationRole, ReplicationStatus};

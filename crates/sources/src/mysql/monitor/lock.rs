@@ -9,9 +9,9 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use sha2::{Digest, Sha256};
-use tailpost_base::model::report::error_text::error_chain;
-use tailpost_io::clients::mysql::MysqlClientError;
-use tailpost_io::clients::mysql::client::MysqlClient;
+use tailpost_clients::mysql::MysqlClientError;
+use tailpost_clients::mysql::client::MysqlClient;
+use tailpost_core::report::error_text::error_chain;
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval, sleep, timeout};
 
 use crate::mysql::connection::server::quote_literal;
@@ -317,7 +317,7 @@ pub(crate) fn server_timeout_message() -> String {
 
 #[cfg(test)]
 mod tests {
-    use tailpost_io::clients::mysql::packet::MysqlServerError;
+    use tailpost_clients::mysql::packet::MysqlServerError;
 
     use super::*;
     use crate::RecoveryAction;

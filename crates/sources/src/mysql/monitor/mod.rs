@@ -11,12 +11,12 @@ use std::time::Duration;
 
 use horizon::TransactionList;
 use lock::{HeldLock, LockVerifiedAt};
-use tailpost_base::model::batch::LogBatch;
-use tailpost_base::model::position::{BinlogCoordinates, LogCoordinates};
-use tailpost_base::model::report::error_text::error_chain;
-use tailpost_base::status::{RetainedLog, SourceStatus};
-use tailpost_io::clients::mysql::MysqlClientError;
-use tailpost_io::clients::mysql::client::MysqlClient;
+use tailpost_clients::mysql::MysqlClientError;
+use tailpost_clients::mysql::client::MysqlClient;
+use tailpost_core::batch::LogBatch;
+use tailpost_core::position::{BinlogCoordinates, LogCoordinates};
+use tailpost_core::report::error_text::error_chain;
+use tailpost_core::status::{RetainedLog, SourceStatus};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
@@ -278,8 +278,8 @@ impl LockStatusView {
 mod tests {
     use std::time::Duration;
 
-    use tailpost_base::model::position::{ByFile, MysqlBase, MysqlPosition, Position, ServerIdentity};
-    use tailpost_base::model::skip::SkipCounts;
+    use tailpost_core::position::{ByFile, MysqlBase, MysqlPosition, Position, ServerIdentity};
+    use tailpost_core::skip::SkipCounts;
     use tokio::sync::mpsc;
     use tokio::time::advance;
 

@@ -1,9 +1,9 @@
 //! Queries the sizes of the outbox tables for the metrics.
 
-use tailpost_base::config;
-use tailpost_base::model::event::SelectedAs;
-use tailpost_base::status::OutboxSize;
-use tailpost_io::clients::mysql::client::MysqlClient;
+use tailpost_clients::mysql::client::MysqlClient;
+use tailpost_config as config;
+use tailpost_core::event::SelectedAs;
+use tailpost_core::status::OutboxSize;
 
 use crate::mysql::assemble::tables::TABLE_TYPES;
 use crate::mysql::connection::endpoint::MysqlEndpoint;

@@ -4,12 +4,13 @@ mod retention;
 mod start;
 mod tables;
 
-use tailpost_base::config::{self, MysqlHost};
-use tailpost_base::model::report::error_text::error_chain;
-use tailpost_base::model::report::finding::Finding;
-use tailpost_base::model::row::NameCase;
-use tailpost_io::clients::mysql::MysqlClientError;
-use tailpost_io::clients::mysql::client::MysqlClient;
+use tailpost_clients::mysql::MysqlClientError;
+use tailpost_clients::mysql::client::MysqlClient;
+use tailpost_config as config;
+use tailpost_config::MysqlHost;
+use tailpost_core::report::error_text::error_chain;
+use tailpost_core::report::finding::Finding;
+use tailpost_core::row::NameCase;
 
 use super::connection::endpoint::MysqlEndpoint;
 use super::connection::managed;

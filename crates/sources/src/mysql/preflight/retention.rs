@@ -1,8 +1,8 @@
 //! Checks how long the server keeps its binlog, which limits how long tailpost may be stopped.
 
-use tailpost_base::model::report::finding::Finding;
-use tailpost_io::clients::mysql::MysqlClientError;
-use tailpost_io::clients::mysql::client::MysqlClient;
+use tailpost_clients::mysql::MysqlClientError;
+use tailpost_clients::mysql::client::MysqlClient;
+use tailpost_core::report::finding::Finding;
 
 use crate::DatabaseHosting;
 use crate::mysql::connection::managed::SET_RDS_RETENTION;

@@ -1,9 +1,10 @@
 //! Predicts what a start would decide about the lock, the checkpoint and the binlog.
 
-use tailpost_base::config::{self, MysqlStart};
-use tailpost_base::model::position::LogPosition;
-use tailpost_base::model::report::finding::Finding;
-use tailpost_io::clients::mysql::client::MysqlClient;
+use tailpost_clients::mysql::client::MysqlClient;
+use tailpost_config as config;
+use tailpost_config::MysqlStart;
+use tailpost_core::position::LogPosition;
+use tailpost_core::report::finding::Finding;
 
 use crate::mysql::connection::server::MysqlServerInfo;
 use crate::mysql::error::MysqlError;

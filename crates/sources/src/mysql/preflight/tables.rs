@@ -2,14 +2,15 @@
 
 use std::time::Duration;
 
-use tailpost_base::config::pipeline::EventIdField;
-use tailpost_base::config::{self, MysqlStart};
-use tailpost_base::model::event::SelectedAs;
-use tailpost_base::model::report::diagnosis::Diagnosis;
-use tailpost_base::model::report::error_text::error_chain;
-use tailpost_base::model::report::finding::{Finding, FindingLevel};
-use tailpost_io::clients::mysql::MysqlClientError;
-use tailpost_io::clients::mysql::client::MysqlClient;
+use tailpost_clients::mysql::MysqlClientError;
+use tailpost_clients::mysql::client::MysqlClient;
+use tailpost_config as config;
+use tailpost_config::MysqlStart;
+use tailpost_config::pipeline::EventIdField;
+use tailpost_core::event::SelectedAs;
+use tailpost_core::report::diagnosis::Diagnosis;
+use tailpost_core::report::error_text::error_chain;
+use tailpost_core::report::finding::{Finding, FindingLevel};
 use tokio::time::timeout;
 
 use crate::contract::FirstStart;

@@ -1,6 +1,6 @@
 //! The SQL type of a column in a table map.
 
-use tailpost_base::model::row::{DeclaredType, SqlScalar};
+use tailpost_core::row::{DeclaredType, SqlScalar};
 
 use super::column_type::ColumnType;
 use super::described::{DescribedColumn, type_text};

@@ -41,9 +41,6 @@ pub(crate) use charset::Charset;
 pub(crate) use described::{DescribedColumn, DescribedTable};
 #[cfg(feature = "bench")]
 pub(super) use jsonb::{JsonbError, write_as_json_text as render_json};
-pub(crate) use plan::PlanError;
-pub(crate) use plan::TableDecodePlan;
-pub(crate) use table_map::TableMapError;
-pub(crate) use table_map::{GuessedColumn, GuessedTable, RetypedColumn, TableMap, TableMapFlavor};
-pub(crate) use walk::RowError;
-pub(crate) use walk::{RowIterator, RowPair, RowSplitter, SplitRow, count_rows};
+pub(crate) use plan::{PlanError, TableDecodePlan};
+pub(crate) use table_map::{GuessedColumn, GuessedTable, RetypedColumn, TableMap, TableMapError, TableMapFlavor};
+pub(crate) use walk::{RowError, RowIterator, RowPair, RowSplitter, SplitRow, count_rows};

@@ -1,6 +1,6 @@
 //! Decides how a saved position is compared with the binlog of a server that may be restored. This module does no I/O.
 
-use tailpost_base::model::position::{BinlogCoordinates, MysqlBase, MysqlPosition};
+use tailpost_core::position::{BinlogCoordinates, MysqlBase, MysqlPosition};
 
 use crate::mysql::connection::server::{LogGtids, MysqlServerInfo};
 
@@ -91,7 +91,7 @@ mod tests {
     use std::collections::HashMap;
     use std::sync::Arc;
 
-    use tailpost_base::model::position::FileMark;
+    use tailpost_core::position::FileMark;
 
     use super::*;
     use crate::mysql::connection::server::ServerVariables;

@@ -1,14 +1,12 @@
 //! Checks that a saved position belongs to this server's binlog.
 //!
 //! A reset or rebuilt server reuses GTIDs and file names, so its new transactions would look already processed. To
-//! detect this, the position's [`LogMark`](tailpost_base::model::position::LogMark) is looked up in the binlog. A checkpoint
+//! detect this, the position's [`LogMark`](tailpost_core::position::LogMark) is looked up in the binlog. A checkpoint
 //! without a mark can only be compared with the transactions around its file offset.
 
-use tailpost_base::model::position::gtid::MariadbGtid;
-use tailpost_base::model::position::{
-    BinlogCoordinates, FileMark, LastTransaction, MysqlBase, MysqlPosition, TransactionId,
-};
-use tailpost_io::clients::mysql::MysqlClientError;
+use tailpost_clients::mysql::MysqlClientError;
+use tailpost_core::position::gtid::MariadbGtid;
+use tailpost_core::position::{BinlogCoordinates, FileMark, LastTransaction, MysqlBase, MysqlPosition, TransactionId};
 
 use super::binlog_comparison::{BinlogComparison, plan_comparison};
 use crate::mysql::binlog::BinlogEvent;

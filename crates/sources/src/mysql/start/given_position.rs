@@ -3,8 +3,9 @@
 use std::time::{Duration, SystemTime};
 
 use jiff::Timestamp;
-use tailpost_base::config::{self, MysqlStart};
-use tailpost_base::model::position::{BinlogCoordinates, MysqlPosition};
+use tailpost_config as config;
+use tailpost_config::MysqlStart;
+use tailpost_core::position::{BinlogCoordinates, MysqlPosition};
 
 use super::setup::plan_start;
 use crate::RecoveryOverride;

@@ -1,10 +1,10 @@
 //! Decides whether the checkpoint is this pipeline's, and where a start without a checkpoint begins.
 
 use jiff::Timestamp;
-use tailpost_base::config::MysqlStart;
-use tailpost_base::model::position::{LogPosition, MysqlPosition, Position};
-use tailpost_io::clients::mysql::client::MysqlClient;
-use tailpost_io::stores::marks::EarlierRunMark;
+use tailpost_clients::mysql::client::MysqlClient;
+use tailpost_config::MysqlStart;
+use tailpost_core::position::{LogPosition, MysqlPosition, Position};
+use tailpost_stores::marks::EarlierRunMark;
 
 use super::binlog_mismatch::{find_binlog_mismatch, next_transaction};
 use super::setup::plan_start;

@@ -3,14 +3,15 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use tailpost_base::config::{self, CheckpointConfig, MysqlStart};
-use tailpost_base::model::event::SelectedAs;
-use tailpost_base::model::position::{BinlogCoordinates, MysqlBase, MysqlPosition};
-use tailpost_base::model::report::error_text::error_chain;
-use tailpost_base::model::row::NameCase;
-use tailpost_io::clients::mysql::MysqlClientError;
-use tailpost_io::clients::mysql::client::{BinlogDumpConnection, MysqlClient};
-use tailpost_io::clients::password::MYSQL_ACCESS_DENIED;
+use tailpost_clients::mysql::MysqlClientError;
+use tailpost_clients::mysql::client::{BinlogDumpConnection, MysqlClient};
+use tailpost_clients::password::MYSQL_ACCESS_DENIED;
+use tailpost_config as config;
+use tailpost_config::{CheckpointConfig, MysqlStart};
+use tailpost_core::event::SelectedAs;
+use tailpost_core::position::{BinlogCoordinates, MysqlBase, MysqlPosition};
+use tailpost_core::report::error_text::error_chain;
+use tailpost_core::row::NameCase;
 
 use super::binlog_mismatch;
 use super::ownership::BinlogOwnershipCheck;

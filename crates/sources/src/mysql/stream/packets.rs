@@ -1,8 +1,8 @@
 //! Splits the received bytes into packets and passes their binlog events to the assembler.
 
 use bytes::{Buf, Bytes, BytesMut};
-use tailpost_io::clients::mysql::MysqlClientError;
-use tailpost_io::clients::mysql::packet::{HEADER_BYTES, MAX_PAYLOAD, payload_len};
+use tailpost_clients::mysql::MysqlClientError;
+use tailpost_clients::mysql::packet::{HEADER_BYTES, MAX_PAYLOAD, payload_len};
 
 use super::{BinlogStream, BinlogStreamOptions, HEAD_BYTES, LargeEventReader, MAX_COMMENT, TURN_BYTES, WHOLE_PACKET};
 use crate::mysql::binlog::EventHeader;

@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
-use tailpost_base::model::position::LogCoordinates;
-use tailpost_base::status::SourceEvidence;
+use tailpost_core::position::LogCoordinates;
+use tailpost_core::status::SourceEvidence;
 use tokio::time::Instant;
 
 /// The time between two progress checks counts for at most this long, because the process may have been paused.

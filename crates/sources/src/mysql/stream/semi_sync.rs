@@ -5,14 +5,14 @@
 
 use std::time::Duration;
 
-use tailpost_base::model::batch::LogBatch;
-use tailpost_base::model::event::ChangeEvent;
-use tailpost_base::model::position::gtid::GtidSet;
-use tailpost_base::model::position::{
+use tailpost_clients::mysql::client::MysqlClient;
+use tailpost_core::batch::LogBatch;
+use tailpost_core::event::ChangeEvent;
+use tailpost_core::position::gtid::GtidSet;
+use tailpost_core::position::{
     BinlogCoordinates, EventPosition, LogCoordinates, MysqlPosition, Position, TransactionId,
 };
-use tailpost_base::model::skip::SkipCounts;
-use tailpost_io::clients::mysql::client::MysqlClient;
+use tailpost_core::skip::SkipCounts;
 use tokio::time::sleep;
 
 use crate::mysql::connection::endpoint::MysqlEndpoint;

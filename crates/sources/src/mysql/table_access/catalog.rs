@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use tailpost_base::model::event::SelectedAs;
-use tailpost_base::model::position::{DatabaseKind, DescribedColumn};
-use tailpost_base::model::row::{Column, ColumnKind, Table};
+use tailpost_core::event::SelectedAs;
+use tailpost_core::position::{DatabaseKind, DescribedColumn};
+use tailpost_core::row::{Column, ColumnKind, Table};
 
 use super::MysqlTableConnection;
 use crate::mysql::connection::catalog::{CatalogQuery, CatalogRows, open_tables};

@@ -1,6 +1,6 @@
 //! Deletes rows without harm to the application's own rows and transactions.
 
-use tailpost_io::clients::mysql::MysqlClientError;
+use tailpost_clients::mysql::MysqlClientError;
 
 use super::MysqlTableConnection;
 use super::lock_watch::ER_LOCK_WAIT_TIMEOUT;

@@ -7,8 +7,8 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use tailpost_io::clients::mysql::MysqlClientError;
-use tailpost_io::clients::mysql::client::MysqlClient;
+use tailpost_clients::mysql::MysqlClientError;
+use tailpost_clients::mysql::client::MysqlClient;
 use tokio::time::sleep;
 
 use crate::mysql::connection::endpoint::MysqlEndpoint;

@@ -1,6 +1,6 @@
 //! Runs a query for as long as the server works on it.
 
-use tailpost_io::clients::transport::ReadActivity;
+use tailpost_clients::transport::ReadActivity;
 
 use super::{MysqlTableConnection, READ};
 use crate::lost_answer::{MUTE_AFTER, RequestState, wait_until_answer_is_lost};

@@ -13,15 +13,15 @@ use async_trait::async_trait;
 use catalog::has_engine;
 use lock_watch::MysqlLockWatch;
 use swap_watch::TableSwapDetector;
-use tailpost_base::config;
-use tailpost_base::config::NamePattern;
-use tailpost_base::model::position::gtid::MariadbGtids;
-use tailpost_base::model::position::{
+use tailpost_clients::mysql::MysqlClientError;
+use tailpost_clients::mysql::client::MysqlClient;
+use tailpost_config as config;
+use tailpost_config::NamePattern;
+use tailpost_core::position::gtid::MariadbGtids;
+use tailpost_core::position::{
     BinlogCoordinates, DatabaseKind, HighestKeys, Horizon, Horizons, LogCoordinates, LogPosition, MysqlBase, Position,
     RowsBeforeGap,
 };
-use tailpost_io::clients::mysql::MysqlClientError;
-use tailpost_io::clients::mysql::client::MysqlClient;
 use tokio::time::sleep;
 
 use super::connection::endpoint::MysqlEndpoint;

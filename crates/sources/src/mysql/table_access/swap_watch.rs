@@ -6,8 +6,8 @@
 
 use std::sync::Arc;
 
-use tailpost_io::clients::mysql::client::MysqlClient;
-use tailpost_io::clients::mysql::quote_string_literal;
+use tailpost_clients::mysql::client::MysqlClient;
+use tailpost_clients::mysql::quote_string_literal;
 
 use crate::mysql::error::MysqlError;
 use crate::sql::TableDescription;

@@ -9,9 +9,9 @@ use std::mem;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use tailpost_base::model::event::{Change, ChangeOrigin, Operation, SelectedAs};
-use tailpost_base::model::position::{Lsn, PostgresPosition};
-use tailpost_base::model::row::{CellValue, Table};
+use tailpost_core::event::{Change, ChangeOrigin, Operation, SelectedAs};
+use tailpost_core::position::{Lsn, PostgresPosition};
+use tailpost_core::row::{CellValue, Table};
 
 use super::rows::{RawRowChange, RowOutcome};
 use super::{PgoutputAssembler, unexpected_message_error};

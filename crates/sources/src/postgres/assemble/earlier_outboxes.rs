@@ -5,8 +5,8 @@
 
 use std::collections::{BTreeSet, HashMap};
 
-use tailpost_base::model::position::Lsn;
-use tailpost_base::model::row::Table;
+use tailpost_core::position::Lsn;
+use tailpost_core::row::Table;
 
 use crate::renamed_outboxes::{RowInRenamedOutbox, warn_former_outbox_is_not_published};
 

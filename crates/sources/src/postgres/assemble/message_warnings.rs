@@ -3,7 +3,7 @@
 use std::collections::HashSet;
 use std::mem;
 
-use tailpost_base::model::report::error_text::one_line_excerpt;
+use tailpost_core::report::error_text::one_line_excerpt;
 
 use crate::select::ChangeSelector;
 
@@ -56,7 +56,7 @@ impl MessageMistakeWarnings {
 
 #[cfg(test)]
 mod tests {
-    use tailpost_base::config::PrefixPattern;
+    use tailpost_config::PrefixPattern;
 
     use super::*;
 

@@ -22,15 +22,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use tailpost_base::model::batch::LogBatch;
-use tailpost_base::model::event::{
+use tailpost_clients::postgres::PostgresClientError;
+use tailpost_core::batch::LogBatch;
+use tailpost_core::event::{
     Change, ChangeEvent, LogMessage, Operation, ReplicationOrigin, SelectedAs, UnreadableReason,
 };
-use tailpost_base::model::position::{
+use tailpost_core::position::{
     EventPosition, Landmark, Lsn, Partial, Position, PostgresEventPosition, PostgresPosition, PublicationRevision,
 };
-use tailpost_base::model::skip::{SkipCounts, SkipReason};
-use tailpost_io::clients::postgres::PostgresClientError;
+use tailpost_core::skip::{SkipCounts, SkipReason};
 
 use self::adoption::TableAdoptionTracker;
 pub(super) use self::earlier_outboxes::{EarlierOutboxes, outbox_ids_to_remember};

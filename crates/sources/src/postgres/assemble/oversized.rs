@@ -1,7 +1,7 @@
 //! Makes an event of a message or row that is too large to keep, so that the error policy can decide on it.
 
-use tailpost_base::model::event::{Change, ChangeOrigin, OversizedChange, SelectedAs};
-use tailpost_base::model::position::Lsn;
+use tailpost_core::event::{Change, ChangeOrigin, OversizedChange, SelectedAs};
+use tailpost_core::position::Lsn;
 
 use super::PgoutputAssembler;
 use crate::postgres::error::PostgresError;

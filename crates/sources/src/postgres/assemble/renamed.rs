@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use tailpost_base::model::position::Lsn;
+use tailpost_core::position::Lsn;
 
 use super::PgoutputAssembler;
 use crate::postgres::pgoutput::relation::RelationName;

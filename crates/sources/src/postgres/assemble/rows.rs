@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use tailpost_base::model::event::{Change, Operation, RowChange, SelectedAs, UnreadableReason};
-use tailpost_base::model::position::Lsn;
-use tailpost_base::model::row::Table;
-use tailpost_base::model::skip::SkipReason;
+use tailpost_core::event::{Change, Operation, RowChange, SelectedAs, UnreadableReason};
+use tailpost_core::position::Lsn;
+use tailpost_core::row::Table;
+use tailpost_core::skip::SkipReason;
 
 use super::PgoutputAssembler;
 use super::tables::TableChoice;

@@ -6,8 +6,8 @@
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 
-use tailpost_base::model::event::{SelectedAs, UnreadableReason};
-use tailpost_base::model::row::Table;
+use tailpost_core::event::{SelectedAs, UnreadableReason};
+use tailpost_core::row::Table;
 
 use crate::postgres::monitor::lookup::{CatalogEntry, CatalogLookup};
 use crate::postgres::pgoutput::relation::{RelationName, Relations, UnknownRelation};

@@ -2,7 +2,7 @@
 
 use bytes::{BufMut, BytesMut};
 use proptest::prelude::*;
-use tailpost_base::config::{NamePattern, OnUpdate, PrefixPattern};
+use tailpost_config::{NamePattern, OnUpdate, PrefixPattern};
 
 use super::*;
 use crate::postgres::pgoutput::oversized::OversizedFrameHead;

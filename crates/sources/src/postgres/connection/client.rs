@@ -9,13 +9,13 @@ use std::time::Duration;
 use bytes::{BufMut, BytesMut};
 use postgres_protocol::message::backend::Message;
 use rustls::ClientConfig;
-use tailpost_base::config::PostgresDsn;
-use tailpost_io::clients::postgres::PostgresClientError;
-use tailpost_io::clients::postgres::backend::{
+use tailpost_clients::postgres::backend::{
     BackendConnection, PostgresTextRow, log_notice, parse_error_fields, parse_error_response, unexpected_message_error,
 };
-use tailpost_io::clients::postgres::endpoint::PostgresEndpoint;
-use tailpost_io::clients::postgres::login::{self, ConnectionKind, SettingScope, disable_timeouts_sql};
+use tailpost_clients::postgres::endpoint::PostgresEndpoint;
+use tailpost_clients::postgres::login::{ConnectionKind, SettingScope, disable_timeouts_sql};
+use tailpost_clients::postgres::{PostgresClientError, login};
+use tailpost_config::PostgresDsn;
 use tokio::time::timeout;
 use tokio_postgres::error::SqlState;
 

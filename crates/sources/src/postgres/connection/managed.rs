@@ -1,6 +1,6 @@
 //! Recognises a managed PostgreSQL service, and words the remedies that differ there.
 
-use tailpost_io::clients::postgres::PostgresClientError;
+use tailpost_clients::postgres::PostgresClientError;
 
 use super::control::{ControlConnection, first_cell};
 use crate::DatabaseHosting;

@@ -6,8 +6,8 @@
 use std::sync::Arc;
 
 use rustls::ClientConfig;
-use tailpost_base::config::PostgresDsn;
-use tailpost_io::clients::postgres::endpoint::PostgresEndpoint;
+use tailpost_clients::postgres::endpoint::PostgresEndpoint;
+use tailpost_config::PostgresDsn;
 
 use super::control::{ControlConnection, first_cell};
 use crate::postgres::error::PostgresError;
@@ -53,7 +53,7 @@ pub(crate) async fn check_session_not_shared(
 
 #[cfg(test)]
 mod tests {
-    use tailpost_io::clients::postgres::PostgresServerError;
+    use tailpost_clients::postgres::PostgresServerError;
 
     use super::*;
     use crate::RecoveryAction;

@@ -8,11 +8,11 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use rustls::ClientConfig;
-use tailpost_base::config;
-use tailpost_base::model::report::error_text::error_chain;
-use tailpost_io::clients::postgres::PostgresClientError;
-use tailpost_io::clients::postgres::endpoint::{PostgresEndpoint, session_attrs_to_try};
-use tailpost_io::clients::tls;
+use tailpost_clients::postgres::PostgresClientError;
+use tailpost_clients::postgres::endpoint::{PostgresEndpoint, session_attrs_to_try};
+use tailpost_clients::tls;
+use tailpost_config as config;
+use tailpost_core::report::error_text::error_chain;
 use tokio_postgres::config::TargetSessionAttrs;
 
 use super::client::ReplicationClient;

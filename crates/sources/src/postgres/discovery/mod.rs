@@ -9,11 +9,10 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use rustls::ClientConfig;
-use tailpost_base::config::PostgresDsn;
-use tailpost_base::config::SourceConfig;
-use tailpost_io::clients::postgres::PostgresClientError;
-use tailpost_io::clients::postgres::endpoint::{PostgresEndpoint, session_attrs_to_try};
-use tailpost_io::clients::tls;
+use tailpost_clients::postgres::PostgresClientError;
+use tailpost_clients::postgres::endpoint::{PostgresEndpoint, session_attrs_to_try};
+use tailpost_clients::tls;
+use tailpost_config::{PostgresDsn, SourceConfig};
 use tokio_postgres::error::SqlState;
 
 use super::OLDEST_VERSION;

@@ -3,10 +3,10 @@
 //! A DBA must be able to approve the script at a glance. So it has plain statements, in sections that say who must run
 //! them. A DO block is only for a statement that has no IF NOT EXISTS, or that differs by service.
 
-use tailpost_base::config;
-use tailpost_base::model::report::error_text::error_chain;
-use tailpost_base::model::report::shell::quote_for_shell;
-use tailpost_io::clients::postgres::PostgresClientError;
+use tailpost_clients::postgres::PostgresClientError;
+use tailpost_config as config;
+use tailpost_core::report::error_text::error_chain;
+use tailpost_core::report::shell::quote_for_shell;
 use tokio_postgres::config::Host;
 use tokio_postgres::error::SqlState;
 

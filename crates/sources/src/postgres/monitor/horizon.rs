@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use tailpost_base::model::position::PostgresPosition;
+use tailpost_core::position::PostgresPosition;
 
 use crate::horizons::{HorizonWatch, OpenTransactions};
 use crate::postgres::connection::control::{ControlConnection, column_value, first_cell, parse_lsn};

@@ -3,7 +3,7 @@
 //! The server writes such a transaction to its disk, whichever tables it changes. At the commit it reads all of it again,
 //! and sends no later transaction meanwhile.
 
-use tailpost_base::status::SourceStatus;
+use tailpost_core::status::SourceStatus;
 use tokio_postgres::types::Type;
 
 use crate::postgres::connection::control::{ControlConnection, WalsenderState};

@@ -1,6 +1,6 @@
 //! Facts that the stream needs and the log does not hold. The stream waits while the monitor asks the server.
 
-use tailpost_io::clients::postgres::PostgresClientError;
+use tailpost_clients::postgres::PostgresClientError;
 use tokio::sync::{mpsc, oneshot};
 
 use crate::RecoveryAction;

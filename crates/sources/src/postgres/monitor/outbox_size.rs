@@ -1,11 +1,12 @@
 //! The sizes of the outbox tables, for the metrics.
 
-use tailpost_base::config::{self, NamePattern};
-use tailpost_base::model::event::SelectedAs;
-use tailpost_base::status::OutboxSize;
-use tailpost_io::clients::postgres::PostgresClientError;
-use tailpost_io::clients::postgres::endpoint::PostgresEndpoint;
-use tailpost_io::clients::tls;
+use tailpost_clients::postgres::PostgresClientError;
+use tailpost_clients::postgres::endpoint::PostgresEndpoint;
+use tailpost_clients::tls;
+use tailpost_config as config;
+use tailpost_config::NamePattern;
+use tailpost_core::event::SelectedAs;
+use tailpost_core::status::OutboxSize;
 
 use crate::postgres::connection::control::{ControlConnection, column_value};
 use crate::postgres::error::PostgresError;

@@ -7,14 +7,13 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use jiff::Timestamp;
-use tailpost_base::config;
-use tailpost_base::model::position::Lsn;
-use tailpost_base::model::report::error_text::error_chain;
-use tailpost_base::model::report::finding::Finding;
-use tailpost_base::status::RequiredAccess;
-use tailpost_base::status::{PipelineStatus, State};
-use tailpost_io::clients::postgres::PostgresClientError;
-use tailpost_io::clients::postgres::login::{SettingScope, disable_timeouts_sql};
+use tailpost_clients::postgres::PostgresClientError;
+use tailpost_clients::postgres::login::{SettingScope, disable_timeouts_sql};
+use tailpost_config as config;
+use tailpost_core::position::Lsn;
+use tailpost_core::report::error_text::error_chain;
+use tailpost_core::report::finding::Finding;
+use tailpost_core::status::{PipelineStatus, RequiredAccess, State};
 use tokio::time::{Instant, sleep};
 use tokio_postgres::error::SqlState;
 

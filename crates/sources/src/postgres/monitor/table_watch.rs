@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use tailpost_base::model::position::PublicationRevision;
-use tailpost_base::model::report::error_text::error_chain;
+use tailpost_core::position::PublicationRevision;
+use tailpost_core::report::error_text::error_chain;
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 

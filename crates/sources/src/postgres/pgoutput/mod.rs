@@ -18,7 +18,7 @@ pub(super) mod wire;
 
 use bytes::Bytes;
 use reader::MessageReader;
-use tailpost_base::model::position::Lsn;
+use tailpost_core::position::Lsn;
 use tuple::{OldTuple, Tuple};
 use wire::MessageTag;
 

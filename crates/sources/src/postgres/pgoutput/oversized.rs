@@ -1,8 +1,8 @@
 //! Parses only the first bytes of a message that is too large to keep.
 
 use bytes::{Buf, Bytes};
-use tailpost_base::model::event::Operation;
-use tailpost_base::model::position::Lsn;
+use tailpost_core::event::Operation;
+use tailpost_core::position::Lsn;
 
 use super::tuple::Tuple;
 use super::wire::postgres_to_unix_us;

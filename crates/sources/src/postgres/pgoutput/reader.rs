@@ -1,7 +1,7 @@
 //! Reads the fields of one pgoutput message without allocating. Every length is checked here before it is used.
 
 use bytes::Bytes;
-use tailpost_base::model::position::Lsn;
+use tailpost_core::position::Lsn;
 
 use super::DecodeError;
 use super::tuple::{Tuple, TupleCell};

@@ -9,7 +9,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
-use tailpost_base::model::row::{Column, NameCase, Table};
+use tailpost_core::row::{Column, NameCase, Table};
 
 use super::types::{built_in_type_id, column_kind, declared_type};
 use super::{RelationColumn, RelationMessage, ReplicaIdentity};
@@ -171,7 +171,7 @@ const CATALOG: &str = "pg_catalog";
 mod tests {
     use bytes::Bytes;
     use proptest::prelude::*;
-    use tailpost_base::model::row::ColumnKind;
+    use tailpost_core::row::ColumnKind;
 
     use super::*;
     use crate::postgres::pgoutput::{LogicalMessage, decode};
@@ -258,7 +258,7 @@ mod tests {
 
     #[test]
     fn built_in_type_ids_map_to_their_column_kinds() {
-        use tailpost_base::model::row::ColumnKind::{Binary, Boolean, Float, Integer, Json, Numeric, Text, Uuid};
+        use tailpost_core::row::ColumnKind::{Binary, Boolean, Float, Integer, Json, Numeric, Text, Uuid};
         let kinds = [
             (16, Boolean),
             (17, Binary),

@@ -3,8 +3,8 @@
 //! A tuple is a slice of its message and is parsed only on demand, so a row of an unselected table costs no allocation.
 
 use bytes::Bytes;
-use tailpost_base::model::report::plural::count_of;
-use tailpost_base::model::row::{CellValue, Column, ColumnKind, Row, Table};
+use tailpost_core::report::plural::count_of;
+use tailpost_core::row::{CellValue, Column, ColumnKind, Row, Table};
 
 use super::reader::MessageReader;
 use crate::bytea::{self, ByteaError};

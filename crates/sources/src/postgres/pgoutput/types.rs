@@ -1,6 +1,6 @@
 //! PostgreSQL's built-in types. Their ids are fixed, in `src/include/catalog/pg_type.dat` of PostgreSQL's source.
 
-use tailpost_base::model::row::{ColumnKind, DeclaredType, SqlScalar};
+use tailpost_core::row::{ColumnKind, DeclaredType, SqlScalar};
 
 /// The id, the id of the array type, the name, and the kind.
 const BUILT_IN_TYPES: [(u32, u32, &str, ColumnKind); 24] = [

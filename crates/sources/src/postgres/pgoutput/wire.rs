@@ -7,7 +7,7 @@
 use std::fmt;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut, TryGetError};
-use tailpost_base::model::position::Lsn;
+use tailpost_core::position::Lsn;
 
 /// 2000-01-01 00:00 UTC, where PostgreSQL's clocks start, in Unix microseconds.
 pub(crate) const EPOCH_US: i64 = 946_684_800_000_000;

@@ -1,7 +1,7 @@
 //! Checks whether the replication slot would survive the promotion of a standby.
 
-use tailpost_base::config;
-use tailpost_base::model::report::finding::Finding;
+use tailpost_config as config;
+use tailpost_core::report::finding::Finding;
 
 use crate::postgres::connection::control::{
     ControlConnection, SLOTS_FOLLOW, SlotFacts, column_value, quote_identifier,

@@ -6,11 +6,11 @@ mod start;
 use std::sync::Arc;
 
 use rustls::ClientConfig;
-use tailpost_base::config;
-use tailpost_base::model::report::error_text::error_chain;
-use tailpost_base::model::report::finding::Finding;
-use tailpost_io::clients::postgres::endpoint::PostgresEndpoint;
-use tailpost_io::clients::tls;
+use tailpost_clients::postgres::endpoint::PostgresEndpoint;
+use tailpost_clients::tls;
+use tailpost_config as config;
+use tailpost_core::report::error_text::error_chain;
+use tailpost_core::report::finding::Finding;
 
 use super::connection::client::ReplicationClient;
 use super::connection::control::{ControlConnection, check_target_session_attrs};

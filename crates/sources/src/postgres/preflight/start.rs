@@ -1,9 +1,9 @@
 //! Predicts what a start would decide about the slot and the checkpoint.
 
-use tailpost_base::config::PostgresStart;
-use tailpost_base::model::position::{LogPosition, Lsn, Position, PostgresPosition};
-use tailpost_base::model::report::error_text::error_chain;
-use tailpost_base::model::report::finding::Finding;
+use tailpost_config::PostgresStart;
+use tailpost_core::position::{LogPosition, Lsn, Position, PostgresPosition};
+use tailpost_core::report::error_text::error_chain;
+use tailpost_core::report::finding::Finding;
 
 use crate::postgres::connection::client::ReplicationClient;
 use crate::postgres::connection::control::SlotFacts;

@@ -4,10 +4,10 @@
 //! The catalog gives only a hint: a new slot looks as old as the older slots on its server, and ALTER PUBLICATION makes
 //! a publication look new. So the start of the slot's log is decoded on a temporary copy of the slot.
 
-use tailpost_base::config;
-use tailpost_base::model::position::Lsn;
-use tailpost_base::model::report::error_text::error_chain;
-use tailpost_io::clients::postgres::PostgresClientError;
+use tailpost_clients::postgres::PostgresClientError;
+use tailpost_config as config;
+use tailpost_core::position::Lsn;
+use tailpost_core::report::error_text::error_chain;
 
 use super::catalog::PublicationFacts;
 use crate::postgres::connection::client::ReplicationClient;

@@ -2,8 +2,8 @@
 
 use std::collections::{HashMap, HashSet};
 
-use tailpost_base::config::NamePattern;
-use tailpost_base::model::row::NameCase;
+use tailpost_config::NamePattern;
+use tailpost_core::row::NameCase;
 
 use super::journal::AdoptionJournal;
 use crate::postgres::connection::control::{ControlConnection, column_value, first_cell};

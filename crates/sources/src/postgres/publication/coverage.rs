@@ -2,10 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use tailpost_base::config::{self, NamePattern, OutboxTable, Severity, SlotKind, UnsuitableColumn};
-use tailpost_base::model::event::SelectedAs;
-use tailpost_base::model::position::Lsn;
-use tailpost_base::model::row::NameCase;
+use tailpost_config as config;
+use tailpost_config::{NamePattern, OutboxTable, Severity, SlotKind, UnsuitableColumn};
+use tailpost_core::event::SelectedAs;
+use tailpost_core::position::Lsn;
+use tailpost_core::row::NameCase;
 
 use super::catalog::{MatchedRelations, PublicationFacts, PublishedTable, PublishedTables, TableFacts, UNLOGGED};
 use super::revision::PublicationCatalogRows;

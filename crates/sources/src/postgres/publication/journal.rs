@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use tailpost_base::model::position::Lsn;
+use tailpost_core::position::Lsn;
 use tokio::time::sleep;
 
 use super::catalog::PublicationFacts;

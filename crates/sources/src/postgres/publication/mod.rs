@@ -16,9 +16,9 @@ mod revision;
 mod statements;
 pub(super) mod temporary;
 
-use tailpost_base::config;
-use tailpost_base::model::report::error_text::error_chain;
-use tailpost_base::model::report::finding::Finding;
+use tailpost_config as config;
+use tailpost_core::report::error_text::error_chain;
+use tailpost_core::report::finding::Finding;
 
 use self::admin_setup::check_can_create_publication;
 pub(super) use self::catalog::query_catalog_fingerprint;

@@ -6,8 +6,8 @@
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
-use tailpost_base::model::position::ReaderIdentity;
-use tailpost_io::stores::marks::{EarlierRunMark, MarkOrigin};
+use tailpost_core::position::ReaderIdentity;
+use tailpost_stores::marks::{EarlierRunMark, MarkOrigin};
 
 use crate::postgres::connection::control::{ControlConnection, column_value, quote_identifier, quote_literal};
 use crate::postgres::error::PostgresError;

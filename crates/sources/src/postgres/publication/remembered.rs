@@ -2,9 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use tailpost_base::model::position::ReaderIdentity;
-use tailpost_base::model::row::NameCase;
-use tailpost_base::model::scope::Scope;
+use tailpost_core::position::ReaderIdentity;
+use tailpost_core::row::NameCase;
+use tailpost_core::scope::Scope;
 
 use crate::postgres::connection::control::{ControlConnection, column_value};
 use crate::postgres::error::PostgresError;

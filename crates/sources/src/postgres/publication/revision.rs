@@ -3,9 +3,9 @@
 //! The server decodes each row with the publication as it was at that time, and says nothing about the rows that it leaves
 //! out. So a table that is taken out and put back leaves no trace in the stream. Only its entry in the catalog is new.
 
-use tailpost_base::model::position::PublicationRevision;
-use tailpost_base::model::row::NameCase;
-use tailpost_base::model::scope::Scope;
+use tailpost_core::position::PublicationRevision;
+use tailpost_core::row::NameCase;
+use tailpost_core::scope::Scope;
 
 use super::catalog::{PARTS_OF_TABLES, TableFacts};
 use super::coverage::PublicationCoverage;

@@ -5,8 +5,8 @@
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
-use tailpost_base::config;
-use tailpost_base::model::report::error_text::error_chain;
+use tailpost_config as config;
+use tailpost_core::report::error_text::error_chain;
 
 use super::check_can_create_publication;
 use super::coverage::{CaptureGap, PublicationCoverage};

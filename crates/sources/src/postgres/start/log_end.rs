@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use tailpost_base::config;
-use tailpost_base::model::position::{Lsn, PostgresPosition};
+use tailpost_config as config;
+use tailpost_core::position::{Lsn, PostgresPosition};
 
 use crate::postgres::connection::server_choice::UsableServerSearch;
 use crate::postgres::error::PostgresError;

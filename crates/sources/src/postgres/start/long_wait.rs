@@ -3,7 +3,7 @@
 use std::pin::pin;
 use std::time::Duration;
 
-use tailpost_base::status::SourceStatus;
+use tailpost_core::status::SourceStatus;
 use tokio::time::timeout;
 
 use crate::postgres::connection::client::ReplicationClient;

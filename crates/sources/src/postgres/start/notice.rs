@@ -1,6 +1,7 @@
 //! Says what a start without a checkpoint cannot vouch for. The log and `tailpost check` use the same words.
 
-use tailpost_base::config::{self, PostgresStart};
+use tailpost_config as config;
+use tailpost_config::PostgresStart;
 
 use super::ownership::SlotAdmission;
 use crate::postgres::connection::control::SlotFacts;

@@ -2,15 +2,16 @@
 
 use std::collections::BTreeSet;
 
-use tailpost_base::config::{self, PostgresStart};
-use tailpost_base::model::position::{
+use tailpost_clients::postgres::PostgresClientError;
+use tailpost_clients::postgres::login::application_name;
+use tailpost_config as config;
+use tailpost_config::PostgresStart;
+use tailpost_core::position::{
     Landmark, LogPosition, Lsn, Position, PostgresPosition, PublicationRevision, SlotIdentity,
 };
-use tailpost_base::model::report::error_text::error_chain;
-use tailpost_base::model::scope::Scope;
-use tailpost_io::clients::postgres::PostgresClientError;
-use tailpost_io::clients::postgres::login::application_name;
-use tailpost_io::stores::marks::{EarlierRunMark, StateFileKind};
+use tailpost_core::report::error_text::error_chain;
+use tailpost_core::scope::Scope;
+use tailpost_stores::marks::{EarlierRunMark, StateFileKind};
 use tokio::time::sleep;
 
 use super::decision::{BusySlot, SlotEvidence, SlotRules, start_in_slot};

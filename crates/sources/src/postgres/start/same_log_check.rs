@@ -4,7 +4,7 @@
 //! copy of its disk. So the stream starts earlier. The position's [`Landmark`] must come again, and nothing else may come
 //! between the landmark and the position. Only then is that part of the log skipped.
 
-use tailpost_base::model::position::{Landmark, Lsn, PostgresPosition};
+use tailpost_core::position::{Landmark, Lsn, PostgresPosition};
 
 use crate::postgres::error::PostgresError;
 

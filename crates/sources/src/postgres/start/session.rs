@@ -2,12 +2,13 @@
 
 use std::sync::Arc;
 
-use tailpost_base::config::{self, PostgresStart};
-use tailpost_base::model::position::{Landmark, Lsn, Position, PostgresPosition};
-use tailpost_base::model::report::error_text::error_chain;
-use tailpost_base::model::scope::Scope;
-use tailpost_base::status::SourceStatus;
-use tailpost_io::clients::postgres::PostgresClientError;
+use tailpost_clients::postgres::PostgresClientError;
+use tailpost_config as config;
+use tailpost_config::PostgresStart;
+use tailpost_core::position::{Landmark, Lsn, Position, PostgresPosition};
+use tailpost_core::report::error_text::error_chain;
+use tailpost_core::scope::Scope;
+use tailpost_core::status::SourceStatus;
 
 use super::decision::{catch_up_with_copied_slot, describe_accepted_gap};
 use super::long_wait::{IdleConnection, StartStep};

@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use tailpost_base::config;
-use tailpost_base::model::position::{Landmark, Lsn};
-use tailpost_io::clients::postgres::PostgresClientError;
-use tailpost_io::clients::postgres::backend::PostgresTextRow;
+use tailpost_clients::postgres::PostgresClientError;
+use tailpost_clients::postgres::backend::PostgresTextRow;
+use tailpost_config as config;
+use tailpost_core::position::{Landmark, Lsn};
 use tokio::time::timeout;
 
 use super::same_log_check::{SameLogCheck, SameLogStatus, log_identity_marker_of_message};

@@ -1,9 +1,9 @@
 //! Creates the slot that a stream reads: the pipeline's own, a temporary one, or a temporary copy.
 
-use tailpost_base::config;
-use tailpost_base::model::position::Lsn;
-use tailpost_base::status::SourceStatus;
-use tailpost_io::clients::postgres::PostgresClientError;
+use tailpost_clients::postgres::PostgresClientError;
+use tailpost_config as config;
+use tailpost_core::position::Lsn;
+use tailpost_core::status::SourceStatus;
 
 use super::long_wait::{IdleConnection, StartStep};
 use crate::postgres::connection::client::ReplicationClient;

@@ -6,9 +6,9 @@
 
 use std::time::Duration;
 
-use tailpost_base::config::PostgresSourceConfig;
-use tailpost_base::model::position::Lsn;
-use tailpost_io::clients::postgres::PostgresClientError;
+use tailpost_clients::postgres::PostgresClientError;
+use tailpost_config::PostgresSourceConfig;
+use tailpost_core::position::Lsn;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 use tokio_postgres::error::SqlState;
 

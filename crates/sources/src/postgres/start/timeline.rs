@@ -4,7 +4,7 @@
 //! logs are identical up to there; after it, the same LSNs hold different data. So a position stays valid only if all
 //! relayed events lie before the switch point.
 
-use tailpost_base::model::position::{Landmark, Lsn, PostgresPosition};
+use tailpost_core::position::{Landmark, Lsn, PostgresPosition};
 
 use super::setup::ClusterFacts;
 use crate::postgres::error::PostgresError;
@@ -128,7 +128,7 @@ pub(crate) fn convert_to_server_timeline(
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
-    use tailpost_base::model::position::Partial;
+    use tailpost_core::position::Partial;
 
     use super::*;
 

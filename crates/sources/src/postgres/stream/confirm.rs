@@ -5,10 +5,10 @@
 
 use std::time::Duration;
 
-use tailpost_base::model::failpoint;
-use tailpost_base::model::position::{DisplayPosition, LogPosition, Lsn, Position};
-use tailpost_base::model::report::error_text::error_chain;
-use tailpost_io::clients::postgres::PostgresClientError;
+use tailpost_clients::postgres::PostgresClientError;
+use tailpost_core::failpoint;
+use tailpost_core::position::{DisplayPosition, LogPosition, Lsn, Position};
+use tailpost_core::report::error_text::error_chain;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 

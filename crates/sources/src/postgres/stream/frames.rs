@@ -1,9 +1,8 @@
 //! Cuts the received bytes into frames and gives them to the assembler.
 
 use bytes::Buf;
-use tailpost_io::clients::postgres::PostgresClientError;
-use tailpost_io::clients::postgres::PostgresServerError;
-use tailpost_io::clients::postgres::backend::{log_notice, parse_error_or_notice};
+use tailpost_clients::postgres::backend::{log_notice, parse_error_or_notice};
+use tailpost_clients::postgres::{PostgresClientError, PostgresServerError};
 
 use super::socket::peek_frame_tag_and_len;
 use super::{BATCH_EVENTS, MAX_REPORT, WalStream, WalStreamOptions, XLOG_DATA_OVERHEAD};

@@ -19,10 +19,10 @@ use std::time::Duration;
 use progress::WalProgress;
 use socket::{BACKLOG_LAG, ReplicationSocket, STATUS_INTERVAL, peek_frame_tag_and_len};
 use starter::ReplicationStarter;
-use tailpost_base::model::batch::LogBatch;
-use tailpost_base::model::position::{EventPosition, Lsn};
-use tailpost_base::model::time::timer::sleep_until_or_forever;
-use tailpost_base::status::SourceEvidence;
+use tailpost_core::batch::LogBatch;
+use tailpost_core::position::{EventPosition, Lsn};
+use tailpost_core::status::SourceEvidence;
+use tailpost_core::time::timer::sleep_until_or_forever;
 use tokio::sync::watch;
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval, sleep};
 

@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use tailpost_base::model::position::Lsn;
+use tailpost_core::position::Lsn;
 use tokio::time::Instant;
 
 /// The end of the log can lie this many bytes after its last record, because of a page header.

@@ -7,10 +7,10 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use bytes::{BufMut, BytesMut};
 use postgres_protocol::message::frontend;
-use tailpost_base::model::position::Lsn;
-use tailpost_io::clients::postgres::PostgresClientError;
-use tailpost_io::clients::postgres::backend::{BackendConnection, read_failed_error};
-use tailpost_io::clients::transport::Transport;
+use tailpost_clients::postgres::PostgresClientError;
+use tailpost_clients::postgres::backend::{BackendConnection, read_failed_error};
+use tailpost_clients::transport::Transport;
+use tailpost_core::position::Lsn;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::{Instant, timeout};
 

@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use rustls::ClientConfig;
-use tailpost_base::config;
-use tailpost_base::model::position::Lsn;
-use tailpost_io::clients::postgres::PostgresClientError;
-use tailpost_io::clients::postgres::endpoint::PostgresEndpoint;
+use tailpost_clients::postgres::PostgresClientError;
+use tailpost_clients::postgres::endpoint::PostgresEndpoint;
+use tailpost_config as config;
+use tailpost_core::position::Lsn;
 use tokio::time::{sleep, timeout};
 
 use super::socket::{ReplicationSocket, write_standby_status_update};

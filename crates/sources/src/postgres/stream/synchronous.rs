@@ -7,8 +7,8 @@
 
 use std::time::Duration;
 
-use tailpost_base::config::PostgresDsn;
-use tailpost_io::clients::postgres::login::application_name;
+use tailpost_clients::postgres::login::application_name;
+use tailpost_config::PostgresDsn;
 
 use crate::postgres::connection::control::ControlConnection;
 use crate::postgres::error::PostgresError;

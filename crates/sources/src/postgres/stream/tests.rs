@@ -2,14 +2,14 @@
 //! server, so it controls every byte. Streams of real servers are tested elsewhere.
 
 use bytes::{BufMut, BytesMut};
-use tailpost_base::config::PrefixPattern;
-use tailpost_base::model::batch::LogBatch;
-use tailpost_base::model::event::Change;
-use tailpost_base::model::position::{Position, PostgresPosition};
-use tailpost_base::status::{PipelineStatus, SourceStatus, State};
-use tailpost_io::clients::postgres::PostgresClientError;
-use tailpost_io::clients::postgres::backend::BackendConnection;
-use tailpost_io::clients::transport::Transport;
+use tailpost_clients::postgres::PostgresClientError;
+use tailpost_clients::postgres::backend::BackendConnection;
+use tailpost_clients::transport::Transport;
+use tailpost_config::PrefixPattern;
+use tailpost_core::batch::LogBatch;
+use tailpost_core::event::Change;
+use tailpost_core::position::{Position, PostgresPosition};
+use tailpost_core::status::{PipelineStatus, SourceStatus, State};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::sync::mpsc;
@@ -357,7 +357,7 @@ async fn a_protocol_violation_halts_with_an_error_that_describes_it() {
     ] {
         let error = start(4).error_after(&bytes).await;
         assert_eq!(error.recovery_action(), crate::RecoveryAction::Halt, "{error}");
-        let text = tailpost_base::model::report::error_text::error_chain(&error);
+        let text = tailpost_core::report::error_text::error_chain(&error);
         assert!(text.contains(expected), "{text}");
     }
 }

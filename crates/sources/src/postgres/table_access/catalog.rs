@@ -3,9 +3,9 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use tailpost_base::config;
-use tailpost_base::model::event::SelectedAs;
-use tailpost_base::model::row::{Column, ColumnKind, NameCase, Table};
+use tailpost_config as config;
+use tailpost_core::event::SelectedAs;
+use tailpost_core::row::{Column, ColumnKind, NameCase, Table};
 use tokio_postgres::Row;
 
 use crate::postgres::connection::control::{ControlConnection, column_value, quote_identifier};

@@ -12,10 +12,10 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use lock_watch::PostgresLockWatch;
-use tailpost_base::config;
-use tailpost_base::model::position::{DatabaseKind, LogCoordinates, LogPosition, Position, RowsBeforeGap};
-use tailpost_io::clients::postgres::PostgresClientError;
-use tailpost_io::clients::postgres::login::{SettingScope, disable_timeouts_sql};
+use tailpost_clients::postgres::PostgresClientError;
+use tailpost_clients::postgres::login::{SettingScope, disable_timeouts_sql};
+use tailpost_config as config;
+use tailpost_core::position::{DatabaseKind, LogCoordinates, LogPosition, Position, RowsBeforeGap};
 use tokio::time::sleep;
 use tokio_postgres::error::SqlState;
 

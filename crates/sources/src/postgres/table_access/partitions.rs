@@ -2,7 +2,7 @@
 
 use async_trait::async_trait;
 use jiff::{SignedDuration, Timestamp};
-use tailpost_base::model::row::ColumnKind;
+use tailpost_core::row::ColumnKind;
 
 use super::PostgresTableConnection;
 use crate::SourceError;

@@ -4,7 +4,7 @@
 //! old transaction ids to new rows.
 
 use jiff::{SignedDuration, Timestamp};
-use tailpost_base::model::position::{Landmark, Lsn, PostgresPosition, ReaderIdentity};
+use tailpost_core::position::{Landmark, Lsn, PostgresPosition, ReaderIdentity};
 
 use super::PostgresTableConnection;
 use crate::postgres::connection::control::first_cell;

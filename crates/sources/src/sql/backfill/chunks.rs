@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::sync::Arc;
 
-use tailpost_base::model::event::{Change, ChangeOrigin, Operation, OversizedChange, RowChange, UnreadableReason};
-use tailpost_base::model::row::{CellValue, ColumnKind, Row};
+use tailpost_core::event::{Change, ChangeOrigin, Operation, OversizedChange, RowChange, UnreadableReason};
+use tailpost_core::row::{CellValue, ColumnKind, Row};
 
 use super::keys::RowKey;
 use crate::SourceError;

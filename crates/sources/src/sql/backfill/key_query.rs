@@ -4,7 +4,7 @@
 //! then sorts all remaining keys once, and the pages come from a temporary file. A cursor on the server would keep the table
 //! locked while the sink is slow, and a sort in tailpost would not know the server's collations.
 
-use tailpost_base::model::report::error_text::error_chain;
+use tailpost_core::report::error_text::error_chain;
 
 use super::key_file::RowKeySpillFile;
 use crate::SourceError;

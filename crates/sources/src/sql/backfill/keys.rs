@@ -7,8 +7,8 @@ use std::cmp::Reverse;
 use std::collections::HashSet;
 use std::sync::Arc;
 
-use tailpost_base::model::position::{RowIdentity, TableCursor, TiedRows};
-use tailpost_base::model::row::CellValue;
+use tailpost_core::position::{RowIdentity, TableCursor, TiedRows};
+use tailpost_core::row::CellValue;
 
 use super::key_query::{KeyQuery, PAGE_ROWS};
 use crate::SourceError;

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use tailpost_base::config::TableFields;
-use tailpost_base::config::pipeline::find_column;
-use tailpost_base::model::event::SelectedAs;
+use tailpost_config::TableFields;
+use tailpost_config::pipeline::find_column;
+use tailpost_core::event::SelectedAs;
 
 use super::key_query::PAGE_ROWS;
 use crate::SourceError;

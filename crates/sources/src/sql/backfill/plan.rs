@@ -1,8 +1,8 @@
 //! Decides which rows of which tables a backfill reads.
 
-use tailpost_base::config::NamePattern;
-use tailpost_base::model::event::SelectedAs;
-use tailpost_base::model::position::{BackfillScope, TableCursor, TiedRows};
+use tailpost_config::NamePattern;
+use tailpost_core::event::SelectedAs;
+use tailpost_core::position::{BackfillScope, TableCursor, TiedRows};
 
 use super::order::RowOrder;
 use crate::SourceError;

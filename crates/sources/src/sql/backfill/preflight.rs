@@ -1,8 +1,8 @@
 //! Looks at the rows that the tables already have: for `tailpost check` and for a first start.
 
-use tailpost_base::model::event::SelectedAs;
-use tailpost_base::model::report::finding::Finding;
-use tailpost_base::model::report::plural::count_of;
+use tailpost_core::event::SelectedAs;
+use tailpost_core::report::finding::Finding;
+use tailpost_core::report::plural::count_of;
 
 use super::plan::TableToBackfill;
 use crate::SourceError;

@@ -1,10 +1,10 @@
 //! Chooses the rows for a replay from the outbox tables.
 
 use jiff::{SignedDuration, Timestamp};
-use tailpost_base::config::{BackfillConfig, TableFields};
-use tailpost_base::model::position::OutboxHistory;
-use tailpost_base::model::row::ColumnKind;
-use tailpost_base::model::time::time_format::TimeFormat;
+use tailpost_config::{BackfillConfig, TableFields};
+use tailpost_core::position::OutboxHistory;
+use tailpost_core::row::ColumnKind;
+use tailpost_core::time::time_format::TimeFormat;
 
 use super::plan::pattern_matches_table;
 use crate::SourceError;

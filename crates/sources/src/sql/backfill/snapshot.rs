@@ -5,10 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use tailpost_base::model::event::Change;
-use tailpost_base::model::position::{BackfillPosition, BackfillScope, LogHistory, RowIdentity};
-use tailpost_base::model::row::NameCase;
-use tailpost_base::status::SourceStatus;
+use tailpost_core::event::Change;
+use tailpost_core::position::{BackfillPosition, BackfillScope, LogHistory, RowIdentity};
+use tailpost_core::row::NameCase;
+use tailpost_core::status::SourceStatus;
 use tokio::time::timeout;
 
 use super::chunks::ChunkReader;

@@ -5,7 +5,7 @@
 //! after the table's last migration, whatever that migration did.
 
 use jiff::Timestamp;
-use tailpost_base::model::position::{Horizon, RowsBeforeGap};
+use tailpost_core::position::{Horizon, RowsBeforeGap};
 
 use super::rows::before_bound_condition;
 use crate::SourceError;

@@ -3,9 +3,11 @@
 pub(crate) mod migration;
 pub(crate) mod rows;
 
-use tailpost_base::config::pipeline::find_column;
-use tailpost_base::model::position::{HighestKeys, Horizon, LogCoordinates, Position, RowsBeforeGap};
-use tailpost_base::model::report::diagnosis::Diagnosis;
+use migration::{before_bound_despite_migration, is_altered_after};
+use rows::is_dated_by_server;
+use tailpost_config::pipeline::find_column;
+use tailpost_core::position::{HighestKeys, Horizon, LogCoordinates, Position, RowsBeforeGap};
+use tailpost_core::report::diagnosis::Diagnosis;
 
 use super::backfill::plan::{TableToBackfill, pattern_matches_table};
 use crate::SourceError;
@@ -15,8 +17,6 @@ use crate::backfill::refill::survey::{MAY_MISS_TABLES, PipelinePast, RefillOutlo
 use crate::error::GapKind;
 use crate::sql::{ColumnUse, SqlDialect, TableConnection, TableDescription, TableError, TimeColumn};
 use crate::table_progress::with_progress;
-use migration::{before_bound_despite_migration, is_altered_after};
-use rows::is_dated_by_server;
 
 const POSTGRES: OutboxWords = OutboxWords {
     rows: "rows",

@@ -3,8 +3,8 @@
 //! The later rows come again even if they were delivered. So no event overtakes a missing one.
 
 use jiff::{SignedDuration, Timestamp};
-use tailpost_base::model::position::RowsBeforeGap;
-use tailpost_base::model::row::CellValue;
+use tailpost_core::position::RowsBeforeGap;
+use tailpost_core::row::CellValue;
 
 use crate::SourceError;
 use crate::backfill::refill::bounds::RowBound;

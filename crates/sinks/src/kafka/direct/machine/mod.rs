@@ -26,7 +26,7 @@ pub(super) use coordinator::Goal;
 use leaders::LeaderSearch;
 pub(super) use partition::Contents;
 use partition::Partition;
-use tailpost_base::model::record::Record;
+use tailpost_core::record::Record;
 use timing::Turn;
 use writes::BrokerLoad;
 

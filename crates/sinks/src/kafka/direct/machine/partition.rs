@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use tailpost_base::model::record::Record;
+use tailpost_core::record::Record;
 
 use super::timing::RetryPause;
 use crate::kafka::direct::batch::OpenBatch;

@@ -8,7 +8,7 @@ use kafka_protocol::records::RecordBatchDecoder;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use rand::{Rng, SeedableRng};
-use tailpost_base::model::record::Record;
+use tailpost_core::record::Record;
 
 use super::{Goal, Machine, MachineSettings, Report};
 use crate::kafka::direct::messages::{

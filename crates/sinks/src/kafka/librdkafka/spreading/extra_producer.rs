@@ -12,10 +12,10 @@ use rdkafka::config::RDKafkaLogLevel;
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 use rdkafka::metadata::MetadataBroker;
 use rdkafka::producer::{DeliveryResult, Producer as _, ProducerContext, PurgeConfig};
-use tailpost_io::clients::kafka::metadata::{BrokerQuestion, REQUEST, repeat_until_advertised_broker_answers};
-use tailpost_io::clients::kafka::native::queue::{NativeQueue, SignalPipe, SignallingQueue};
-use tailpost_io::clients::kafka::native::topic_handle::TopicHandle;
-use tailpost_io::clients::kafka::native::tuning::ThrottleListener;
+use tailpost_clients::kafka::metadata::{BrokerQuestion, REQUEST, repeat_until_advertised_broker_answers};
+use tailpost_clients::kafka::native::queue::{NativeQueue, SignalPipe, SignallingQueue};
+use tailpost_clients::kafka::native::topic_handle::TopicHandle;
+use tailpost_clients::kafka::native::tuning::ThrottleListener;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
 

@@ -22,7 +22,7 @@ pub(super) use connections::{Connection, ProducerRange};
 use demand::ProducerDemand;
 pub(super) use extra_producer::ExtraProducerParts;
 use extra_producer::{ExtraProducer, ExtraProducerError};
-use tailpost_io::clients::kafka::native::topic_handle::TopicHandle;
+use tailpost_clients::kafka::native::topic_handle::TopicHandle;
 use tokio::sync::{Semaphore, oneshot};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;

@@ -1,8 +1,8 @@
 //! Decides how a stream can keep the order of a run, if at all.
 
 use async_nats::ServerInfo;
-use tailpost_base::config::NatsConfig;
-use tailpost_io::clients::nats::StreamSettings;
+use tailpost_clients::nats::StreamSettings;
+use tailpost_config::NatsConfig;
 
 /// Older servers have two faults. A mirror checks the stored header of a chain again, and stops for good if it lacks the
 /// previous message. A message that the account's limit refuses still counts as the last one, so the next overtakes it.

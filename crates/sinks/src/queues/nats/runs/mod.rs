@@ -14,8 +14,8 @@ use method::OrderedBatchMethod;
 pub(super) use method::{choose_ordered_batch_method, is_too_old_for_ordered_batches};
 pub(super) use streams::KnownStreams;
 use streams::{OrderedBatchPlan, OrderedBatchSupport, SETTINGS_AGE};
-use tailpost_base::model::delivery::{DeliveryError, DeliveryErrorKind};
-use tailpost_io::clients::nats::NatsConnection;
+use tailpost_clients::nats::NatsConnection;
+use tailpost_core::delivery::{DeliveryError, DeliveryErrorKind};
 use tokio::time::{Instant, timeout};
 
 use super::answers::StreamAnswer;

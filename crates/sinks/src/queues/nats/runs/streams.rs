@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tailpost_base::model::record::Record;
+use tailpost_core::record::Record;
 use tokio::time::Instant;
 
 use super::method::OrderedBatchMethod;

@@ -7,9 +7,9 @@ use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use tailpost_base::model::event::{Operation, SelectedAs};
-use tailpost_base::model::row::NameCase;
-use tailpost_base::model::skip::SkipReason;
+use tailpost_core::event::{Operation, SelectedAs};
+use tailpost_core::row::NameCase;
+use tailpost_core::skip::SkipReason;
 
 use super::rows_kind_to_operation;
 use crate::mysql::binlog::RowsKind;

@@ -1,4 +1,4 @@
-use tailpost_base::model::row::ColumnKind;
+use tailpost_core::row::ColumnKind;
 
 use super::*;
 use crate::mysql::rows::DescribedColumn;

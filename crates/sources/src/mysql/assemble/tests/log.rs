@@ -1,8 +1,8 @@
 //! A binlog of made-up transactions, and a server that sends it from wherever it is asked to.
 
 use bytes::Bytes;
-use tailpost_base::model::position::gtid::{Gtid, GtidSourceUuid, GtidTag, MariadbGtid};
-use tailpost_base::model::position::{ByFile, ServerIdentity, TransactionId};
+use tailpost_core::position::gtid::{Gtid, GtidSourceUuid, GtidTag, MariadbGtid};
+use tailpost_core::position::{ByFile, ServerIdentity, TransactionId};
 
 use crate::mysql::assemble::*;
 use crate::mysql::binlog::EventKind;
@@ -271,7 +271,7 @@ impl Log {
         MysqlPosition {
             server: ServerIdentity { uuid: None, id: SERVER },
             base: match self.naming {
-                Naming::Gtids => MysqlBase::Gtids(tailpost_base::model::position::gtid::GtidSet::new()),
+                Naming::Gtids => MysqlBase::Gtids(tailpost_core::position::gtid::GtidSet::new()),
                 Naming::File => MysqlBase::File(ByFile),
                 Naming::Mariadb => MysqlBase::Mariadb(MariadbGtids::new()),
             },

@@ -4,10 +4,10 @@ mod log;
 
 use log::{COMMIT_US, Item, Log, NAMINGS, Naming, Plain, Rows as LogRows, Table as LogTable, query};
 use proptest::prelude::*;
-use tailpost_base::config::{NamePattern, OnUpdate};
-use tailpost_base::model::event::{Change, Operation, SelectedAs};
-use tailpost_base::model::row::{CellValue, NameCase};
-use tailpost_base::model::skip::SkipReason;
+use tailpost_config::{NamePattern, OnUpdate};
+use tailpost_core::event::{Change, Operation, SelectedAs};
+use tailpost_core::row::{CellValue, NameCase};
+use tailpost_core::skip::SkipReason;
 
 use super::*;
 
@@ -245,7 +245,7 @@ fn a_gtid_enters_the_position_only_when_its_transaction_has_ended() {
     let position = mysql(&batches.last().unwrap().end);
     assert_eq!(
         position.base,
-        MysqlBase::Gtids(tailpost_base::model::position::gtid::GtidSet::new())
+        MysqlBase::Gtids(tailpost_core::position::gtid::GtidSet::new())
     );
     assert_eq!(position.partial[0].rows.to_string(), "3 rows of s.outbox");
     let batches = read(&log, &log.beginning(), 0, sent.len() - 1, 100);
@@ -517,7 +517,7 @@ fn a_reread_halts_if_the_binlog_lacks_the_saved_gtid() {
     let log = Log::new(Naming::Mariadb, &[one_transaction(vec![inserts(LogTable::Outbox, 1)])]);
     let mut from = log.beginning();
     from.base = MysqlBase::Mariadb("0-9-4".parse().unwrap());
-    from.reread = Some(Box::new(tailpost_base::model::position::RereadFrom {
+    from.reread = Some(Box::new(tailpost_core::position::RereadFrom {
         base: log.beginning().base,
         place: log.beginning().place,
     }));

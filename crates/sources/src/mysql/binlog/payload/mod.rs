@@ -6,8 +6,7 @@
 //! `Transaction_payload` in MySQL's `libs/mysql/binlog/event/codecs/binary.cpp`. `Payload_event_buffer_istream` shows
 //! what a reader must accept.
 
-use std::fmt;
-use std::io;
+use std::{fmt, io};
 
 use bytes::{Buf, Bytes};
 use zstd::stream::raw::{DParameter, Decoder, Operation};

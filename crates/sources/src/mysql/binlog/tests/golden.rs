@@ -7,7 +7,7 @@ use std::path::Path;
 use std::sync::LazyLock;
 
 use bytes::Bytes;
-use tailpost_base::model::position::gtid::GtidSet;
+use tailpost_core::position::gtid::GtidSet;
 
 use crate::mysql::binlog::format::Checksum;
 use crate::mysql::binlog::payload::Compression;

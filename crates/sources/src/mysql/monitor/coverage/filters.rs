@@ -1,10 +1,10 @@
 //! Detects server settings that keep changes out of the binlog: binlog filters, replication filters, and a replica that
 //! does not log replicated changes.
 
-use tailpost_base::config::NamePattern;
-use tailpost_base::model::row::NameCase;
-use tailpost_io::clients::mysql::MysqlClientError;
-use tailpost_io::clients::mysql::client::MysqlClient;
+use tailpost_clients::mysql::MysqlClientError;
+use tailpost_clients::mysql::client::MysqlClient;
+use tailpost_config::NamePattern;
+use tailpost_core::row::NameCase;
 
 use crate::DatabaseHosting;
 use crate::mysql::connection::managed;

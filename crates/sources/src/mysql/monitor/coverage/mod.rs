@@ -7,12 +7,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 pub(crate) use filters::run_first_supported_query;
-use tailpost_base::config::{self, NamePattern};
-use tailpost_base::model::event::SelectedAs;
-use tailpost_base::model::report::error_text::error_chain;
-use tailpost_base::model::row::NameCase;
-use tailpost_base::status::SourceStatus;
-use tailpost_io::clients::mysql::client::MysqlClient;
+use tailpost_clients::mysql::client::MysqlClient;
+use tailpost_config as config;
+use tailpost_config::NamePattern;
+use tailpost_core::event::SelectedAs;
+use tailpost_core::report::error_text::error_chain;
+use tailpost_core::row::NameCase;
+use tailpost_core::status::SourceStatus;
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 

@@ -1,7 +1,7 @@
 //! Reads the columns of an outbox table, and compares them with the pipeline file.
 
-use tailpost_base::config::{ColumnProblem, OutboxFields, OutboxTable, Severity, UnsuitableColumn};
-use tailpost_base::model::row::NameCase;
+use tailpost_config::{ColumnProblem, OutboxFields, OutboxTable, Severity, UnsuitableColumn};
+use tailpost_core::row::NameCase;
 
 use super::ListedTable;
 use crate::mysql::connection::catalog::{CatalogQuery, CatalogRows};

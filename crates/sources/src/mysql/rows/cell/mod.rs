@@ -4,7 +4,7 @@
 //! the cells of one event share.
 
 use bytes::{Bytes, BytesMut};
-use tailpost_base::model::row::{CellValue, ColumnKind};
+use tailpost_core::row::{CellValue, ColumnKind};
 
 use super::charset::{Charset, CharsetError};
 use super::compressed::{CompressedColumnError, Inflater};

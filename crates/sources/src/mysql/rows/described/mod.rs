@@ -6,7 +6,7 @@
 
 use std::borrow::Cow;
 
-pub(crate) use tailpost_base::model::position::DescribedColumn;
+pub(crate) use tailpost_core::position::DescribedColumn;
 
 use super::charset::Charset;
 use super::column_type::ColumnType;

@@ -15,7 +15,7 @@ mod opaque;
 mod tests;
 
 pub(crate) use opaque::JsonbOpaqueValueError;
-use tailpost_base::json::unescaped_prefix_len;
+use tailpost_json::unescaped_prefix_len;
 
 use crate::float_text;
 

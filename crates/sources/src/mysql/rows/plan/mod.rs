@@ -8,9 +8,9 @@ use std::borrow::Cow;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use tailpost_base::model::event::UnreadableReason;
-use tailpost_base::model::report::plural::count_of;
-use tailpost_base::model::row::{CellValue, Column, ColumnKind, NameCase, Row, Table};
+use tailpost_core::event::UnreadableReason;
+use tailpost_core::report::plural::count_of;
+use tailpost_core::row::{CellValue, Column, ColumnKind, NameCase, Row, Table};
 
 use super::cell::{CellDecodePlan, CellDecoding, CellWidth, StringEncoding};
 use super::charset::{Charset, CharsetError};
@@ -18,10 +18,9 @@ use super::column_type::ColumnType;
 use super::declared_type::declared_type;
 use super::described::{DescribedColumn, DescribedTable, UuidOrInetType, matches_binlog_column, type_text};
 use super::format::TextFormat;
-use super::old_temporal;
 use super::table_map::{TableMap, TableMapColumn};
-use super::temporal;
 use super::walk::RowPair;
+use super::{old_temporal, temporal};
 
 /// How to decode the rows of a table, computed from one table map.
 #[derive(Debug, Clone)]

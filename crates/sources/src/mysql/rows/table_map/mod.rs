@@ -8,7 +8,7 @@
 //! For the format, see `Table_map_event` in MySQL's source.
 
 use bytes::Bytes;
-use tailpost_base::model::row::Table;
+use tailpost_core::row::Table;
 
 use super::column_type::{ColumnType, TypeError};
 use super::described::{

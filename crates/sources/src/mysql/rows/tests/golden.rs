@@ -9,10 +9,9 @@ use std::sync::LazyLock;
 use bytes::Bytes;
 use serde_json::{Map, Value as Json};
 use sha2::{Digest, Sha256};
-use tailpost_base::model::row::{CellValue, ColumnKind, Row};
+use tailpost_core::row::{CellValue, ColumnKind, Row};
 
-use crate::mysql::binlog::{BinlogEvent, EventDecoder, PayloadEvent, PayloadReader};
-use crate::mysql::binlog::{RowsHeader, RowsKind};
+use crate::mysql::binlog::{BinlogEvent, EventDecoder, PayloadEvent, PayloadReader, RowsHeader, RowsKind};
 use crate::mysql::rows::column_type::ColumnType;
 use crate::mysql::rows::walk::RowPair;
 use crate::mysql::rows::*;

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use proptest::prelude::*;
-use tailpost_base::model::row::CellValue;
+use tailpost_core::row::CellValue;
 
 use super::sample::{self, SampleColumn, lenenc, text};
 use crate::mysql::RowsKind;

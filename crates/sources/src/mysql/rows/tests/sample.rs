@@ -1,7 +1,7 @@
 //! Table maps and rows that tests make up.
 
 use bytes::Bytes;
-use tailpost_base::model::row::CellValue;
+use tailpost_core::row::CellValue;
 
 use crate::mysql::rows::plan::TableDecodePlan;
 use crate::mysql::rows::table_map::{TableMap, TableMapFlavor};

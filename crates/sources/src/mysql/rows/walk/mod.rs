@@ -12,10 +12,10 @@ use std::mem;
 
 use bytes::Bytes;
 pub(crate) use row_splitter::{RowSplitter, SplitRow};
-use tailpost_base::model::event::UnreadableReason;
-use tailpost_base::model::report::error_text::error_chain;
-use tailpost_base::model::report::plural::count_of;
-use tailpost_base::model::row::{CellValue, Row};
+use tailpost_core::event::UnreadableReason;
+use tailpost_core::report::error_text::error_chain;
+use tailpost_core::report::plural::count_of;
+use tailpost_core::row::{CellValue, Row};
 
 use super::cell::{CellDecoder, CellError};
 use super::plan::TableDecodePlan;

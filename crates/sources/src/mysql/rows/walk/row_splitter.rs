@@ -6,7 +6,7 @@ use std::mem;
 use std::sync::Arc;
 
 use bytes::{Buf, Bytes, BytesMut};
-use tailpost_base::model::row::{CellValue, Row};
+use tailpost_core::row::{CellValue, Row};
 
 use super::{RowError, RowLayout};
 use crate::mysql::RowsKind;

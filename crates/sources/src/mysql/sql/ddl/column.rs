@@ -1,6 +1,6 @@
 //! Parses a column definition into the form that information_schema would show.
 
-use tailpost_base::model::position::DescribedColumn;
+use tailpost_core::position::DescribedColumn;
 
 use super::tokens::{DdlToken, TokenCursor};
 use super::{ColumnPosition, DdlDialect, ParsedColumn};

@@ -8,15 +8,15 @@ mod tokens;
 
 use std::borrow::Cow;
 
-use tailpost_base::model::position::DescribedColumn;
-use tailpost_base::model::row::NameCase;
+use tailpost_core::position::DescribedColumn;
+use tailpost_core::row::NameCase;
 
 use self::tokens::{DdlToken, TokenCursor, tokenize};
 use crate::mysql::binlog::{EventHeader, QueryEvent};
 use crate::mysql::rows::Charset;
 
 /// One effect of a DDL statement. Table names are spelled as in
-/// [`CheckpointTables`](tailpost_base::model::position::CheckpointTables).
+/// [`CheckpointTables`](tailpost_core::position::CheckpointTables).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Ddl {
     /// CREATE TABLE, expressed as clauses that are applied to a table without columns.

@@ -5,9 +5,9 @@
 
 use std::sync::Arc;
 
-use tailpost_base::config::{GtidStart, MysqlStart};
-use tailpost_base::model::position::gtid::{GtidSet, MariadbGtid, MariadbGtids};
-use tailpost_base::model::position::{BinlogCoordinates, ByFile, LogMark, MysqlBase, MysqlPosition};
+use tailpost_config::{GtidStart, MysqlStart};
+use tailpost_core::position::gtid::{GtidSet, MariadbGtid, MariadbGtids};
+use tailpost_core::position::{BinlogCoordinates, ByFile, LogMark, MysqlBase, MysqlPosition};
 
 use super::binlog_mismatch::BinlogMismatch;
 use crate::RecoveryOverride;

@@ -1,7 +1,7 @@
 use std::collections::HashMap;
 
-use tailpost_base::model::position::ServerIdentity;
-use tailpost_io::clients::mysql::MysqlClientError;
+use tailpost_clients::mysql::MysqlClientError;
+use tailpost_core::position::ServerIdentity;
 
 use super::*;
 use crate::mysql::connection::server::{Flavor, ServerVariables};
@@ -345,7 +345,7 @@ fn resuming_halts_if_the_binlog_of_a_prepared_transaction_was_purged() {
         server.binlog_end(),
     );
     assert!(go(Some(&position), &server, RecoveryOverride::Nothing).is_ok());
-    position.reread = Some(Box::new(tailpost_base::model::position::RereadFrom {
+    position.reread = Some(Box::new(tailpost_core::position::RereadFrom {
         base: MysqlBase::Mariadb("0-1-5".parse().unwrap()),
         place: place("binlog.000006", 4),
     }));

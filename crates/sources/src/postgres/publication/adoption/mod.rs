@@ -16,11 +16,11 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use tailpost_base::model::failpoint;
-use tailpost_base::model::position::Lsn;
-use tailpost_base::model::report::error_text::error_chain;
-use tailpost_base::status::SourceStatus;
-use tailpost_io::clients::backoff::Backoff;
+use tailpost_clients::backoff::Backoff;
+use tailpost_core::failpoint;
+use tailpost_core::position::Lsn;
+use tailpost_core::report::error_text::error_chain;
+use tailpost_core::status::SourceStatus;
 use tokio::time::{Instant, sleep};
 
 use super::catalog::TableFacts;

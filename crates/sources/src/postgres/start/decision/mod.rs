@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use tailpost_base::config::{PostgresStart, SlotKind};
-use tailpost_base::model::position::{LogPosition, Lsn, Position, PostgresPosition, SlotIdentity};
-use tailpost_io::stores::marks::EarlierRunMark;
+use tailpost_config::{PostgresStart, SlotKind};
+use tailpost_core::position::{LogPosition, Lsn, Position, PostgresPosition, SlotIdentity};
+use tailpost_stores::marks::EarlierRunMark;
 
 use super::ownership::SlotAdmission;
 use super::setup::{ClusterFacts, check_same_server};

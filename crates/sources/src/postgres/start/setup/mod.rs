@@ -3,8 +3,8 @@
 //! The server does not report that a slot was recreated or advanced: START_REPLICATION accepts any LSN and silently
 //! skips the missing log. So tailpost checks first, and only the operator or a refill can pass a gap.
 
-use tailpost_base::config::PostgresStart;
-use tailpost_base::model::position::{Landmark, Lsn, PostgresPosition};
+use tailpost_config::PostgresStart;
+use tailpost_core::position::{Landmark, Lsn, PostgresPosition};
 
 use super::timeline::{TimelineHistory, convert_to_server_timeline};
 use crate::RecoveryOverride;

@@ -1,0 +1,96 @@
+//! The errors of a connection to MySQL or MariaDB.
+
+use std::io;
+use std::time::Duration;
+
+use super::packet::MysqlServerError;
+use crate::tls::{TlsSetupError, is_tls_protocol_error};
+
+#[derive(Debug, thiserror::Error)]
+pub enum MysqlClientError {
+    #[error("cannot connect to {address}: no answer within {} s", timeout.as_secs())]
+    ConnectTimeout { address: String, timeout: Duration },
+    #[error("cannot connect to {address}")]
+    Connect { address: String, source: io::Error },
+    #[error("cannot set up TLS for the database connection")]
+    TlsSetup(#[from] TlsSetupError),
+    #[error(
+        "the server at {address} offers no TLS, but ssl-mode={mode} requires TLS. Remedy: set up TLS on the server, \
+         or set ssl-mode=preferred in the DSN"
+    )]
+    TlsRefused { address: String, mode: &'static str },
+    #[error(
+        "the TLS connection to the server at {address} failed. Remedy: check ssl-mode, ssl-ca, ssl-cert and the \
+         server's certificate"
+    )]
+    Tls { address: String, source: io::Error },
+    #[error(
+        "the server asks for the authentication method `{method}`, which tailpost does not support. Remedy: ALTER \
+         USER ... IDENTIFIED WITH caching_sha2_password (MariaDB: ed25519 or mysql_native_password)"
+    )]
+    AuthenticationMethod { method: String },
+    #[error(
+        "the server asks for the password in clear text, as it does for a token, but its certificate is not verified. \
+         Remedy: set ssl-mode=verify-ca or verify-identity in the DSN, with ssl-ca"
+    )]
+    ClearTextUnverified,
+    #[error("cannot authenticate to the server: {reason}. Remedy: check the password")]
+    Authentication { reason: String },
+    #[error(transparent)]
+    Password(#[from] crate::password::PasswordError),
+    #[error("cannot {action}")]
+    Server {
+        action: &'static str,
+        source: Box<MysqlServerError>,
+    },
+    #[error("cannot {action}")]
+    Io { action: &'static str, source: io::Error },
+    #[error("the server closed the connection")]
+    Closed,
+    #[error("the server was silent for {} s", silence.as_secs())]
+    Silent { silence: Duration },
+    #[error("the server sent data that does not follow the MySQL protocol: expected {expected}")]
+    Malformed { expected: &'static str },
+}
+
+impl MysqlClientError {
+    pub fn from_server_error(action: &'static str, source: MysqlServerError) -> Self {
+        Self::Server {
+            action,
+            source: Box::new(source),
+        }
+    }
+
+    /// Whether the error may end by itself.
+    pub fn is_transient(&self) -> bool {
+        match self {
+            Self::ConnectTimeout { .. }
+            | Self::Password(_)
+            | Self::Connect { .. }
+            | Self::Io { .. }
+            | Self::Closed
+            | Self::Silent { .. } => true,
+            Self::Tls { source, .. } => !is_tls_protocol_error(source),
+            Self::Server { source, .. } => source.is_transient(),
+            _ => false,
+        }
+    }
+
+    /// Whether a login, a right or a certificate has failed.
+    pub fn is_auth_or_tls_failure(&self) -> bool {
+        match self {
+            Self::TlsSetup(_)
+            | Self::TlsRefused { .. }
+            | Self::AuthenticationMethod { .. }
+            | Self::ClearTextUnverified
+            | Self::Authentication { .. }
+            | Self::Password(_) => true,
+            Self::Tls { source, .. } => is_tls_protocol_error(source),
+            Self::Server { source, .. } => matches!(
+                source.code,
+                1044 | 1045 | 1129 | 1130 | 1142 | 1143 | 1227 | 1698 | 1820 | 1862 | 3118 | 3159 | 3955 | 4150 | 4151
+            ),
+            _ => false,
+        }
+    }
+}

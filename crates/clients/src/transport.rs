@@ -1,0 +1,169 @@
+//! The socket to a server: TCP, a unix socket, or TLS over TCP.
+
+use std::io;
+use std::net::SocketAddr;
+use std::path::Path;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use socket2::{SockRef, TcpKeepalive};
+use tailpost_core::time::timer::PreciseTimer;
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::net::{TcpStream, UnixStream, lookup_host};
+use tokio::time::{sleep, timeout};
+use tokio_rustls::client::TlsStream;
+
+/// A connected socket. An enum and not a trait object: it is read in the hot path.
+#[derive(Debug)]
+pub enum Transport {
+    Tcp(TcpStream),
+    Tls(Box<TlsStream<TcpStream>>),
+    Unix(UnixStream, PreciseTimer),
+}
+
+/// Shows whether bytes arrive on a connection, while a request has borrowed that connection.
+#[derive(Debug, Clone, Default)]
+pub struct ReadActivity(Arc<AtomicBool>);
+
+impl ReadActivity {
+    pub(crate) fn note_read(&self) {
+        self.0.store(true, Ordering::Relaxed);
+    }
+
+    pub fn has_read_since_last_call(&self) -> bool {
+        self.0.swap(false, Ordering::Relaxed)
+    }
+}
+
+/// The pause that lets data accumulate in a TCP socket. It is short, so that the socket buffers do not fill up.
+const GATHER: Duration = Duration::from_millis(1);
+/// The pause that lets data accumulate in a unix socket. It is shorter than for TCP: the small buffer would fill up and
+/// block the server.
+const UNIX_GATHER: Duration = Duration::from_micros(250);
+const NEXT_ADDRESS_DELAY: Duration = Duration::from_millis(250);
+
+impl Transport {
+    pub(crate) async fn connect_tcp(host: &str, port: u16, keepalive_idle: Duration) -> io::Result<TcpStream> {
+        Self::connect_tcp_from(0, host, port, keepalive_idle).await
+    }
+
+    /// Begins with the host's address number `first`, and wraps around.
+    pub async fn connect_tcp_from(
+        first: usize,
+        host: &str,
+        port: u16,
+        keepalive_idle: Duration,
+    ) -> io::Result<TcpStream> {
+        let mut addresses = Vec::from_iter(lookup_host((host, port)).await?);
+        let first = first.checked_rem(addresses.len()).unwrap_or(0);
+        addresses.rotate_left(first);
+        let stream = connect_to_any(addresses).await?;
+        stream.set_nodelay(true)?;
+        // The server's keep-alives reveal a dead server. TCP keep-alives reveal a dead network path even while we do
+        // not read.
+        SockRef::from(&stream).set_tcp_keepalive(&TcpKeepalive::new().with_time(keepalive_idle))?;
+        Ok(stream)
+    }
+
+    pub(crate) async fn connect_unix(socket: &Path) -> io::Result<Self> {
+        let stream = UnixStream::connect(socket).await?;
+        Ok(Self::Unix(stream, PreciseTimer::new()?))
+    }
+
+    /// Pauses so that data accumulates in the socket during a backlog. This speeds up the server: waking us for each
+    /// message costs it more than sending the message. Cancel safe.
+    pub async fn pause_to_batch_reads(&mut self) -> io::Result<()> {
+        match self {
+            Self::Tcp(_) | Self::Tls(_) => {
+                sleep(GATHER).await;
+                Ok(())
+            }
+            Self::Unix(_, pause) => pause.wait(UNIX_GATHER).await,
+        }
+    }
+
+    pub fn is_tls(&self) -> bool {
+        matches!(self, Self::Tls(_))
+    }
+}
+
+/// An address that drops packets delays the next one only briefly, as in RFC 8305. The first connection wins.
+async fn connect_to_any(addresses: Vec<SocketAddr>) -> io::Result<TcpStream> {
+    let (mut untried, mut attempts) = (addresses.into_iter(), FuturesUnordered::new());
+    let mut failure = io::Error::new(io::ErrorKind::InvalidInput, "the host has no address");
+    loop {
+        attempts.extend(untried.next().map(TcpStream::connect));
+        match timeout(NEXT_ADDRESS_DELAY, attempts.next()).await {
+            Ok(Some(Ok(stream))) => return Ok(stream),
+            Ok(Some(Err(error))) => failure = error,
+            Ok(None) => return Err(failure),
+            Err(_) => {}
+        }
+    }
+}
+
+impl AsyncRead for Transport {
+    fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        match self.get_mut() {
+            Self::Tcp(stream) => Pin::new(stream).poll_read(cx, buf),
+            Self::Tls(stream) => Pin::new(stream).poll_read(cx, buf),
+            Self::Unix(stream, _) => Pin::new(stream).poll_read(cx, buf),
+        }
+    }
+}
+
+impl AsyncWrite for Transport {
+    fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
+        match self.get_mut() {
+            Self::Tcp(stream) => Pin::new(stream).poll_write(cx, buf),
+            Self::Tls(stream) => Pin::new(stream).poll_write(cx, buf),
+            Self::Unix(stream, _) => Pin::new(stream).poll_write(cx, buf),
+        }
+    }
+
+    fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        match self.get_mut() {
+            Self::Tcp(stream) => Pin::new(stream).poll_flush(cx),
+            Self::Tls(stream) => Pin::new(stream).poll_flush(cx),
+            Self::Unix(stream, _) => Pin::new(stream).poll_flush(cx),
+        }
+    }
+
+    fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        match self.get_mut() {
+            Self::Tcp(stream) => Pin::new(stream).poll_shutdown(cx),
+            Self::Tls(stream) => Pin::new(stream).poll_shutdown(cx),
+            Self::Unix(stream, _) => Pin::new(stream).poll_shutdown(cx),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use socket2::{Domain, Socket, Type};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn an_address_that_drops_packets_or_refuses_does_not_hide_the_next_one() {
+        let bound = || {
+            let socket = Socket::new(Domain::IPV4, Type::STREAM, None).unwrap();
+            socket.bind(&SocketAddr::from(([127, 0, 0, 1], 0)).into()).unwrap();
+            (socket.local_addr().unwrap().as_socket().unwrap(), socket)
+        };
+        let [(silent, full), (refusing, _closed), (working, open)] = [(); 3].map(|()| bound());
+        // With a full backlog, the system answers no further connection.
+        full.listen(0).unwrap();
+        let _filler = TcpStream::connect(silent).await.unwrap();
+        open.listen(1).unwrap();
+        let stream = connect_to_any(vec![silent, refusing, working]).await.unwrap();
+        assert_eq!(stream.peer_addr().unwrap(), working);
+        let error = connect_to_any(vec![refusing]).await.unwrap_err();
+        assert_eq!(error.kind(), io::ErrorKind::ConnectionRefused);
+    }
+}

@@ -1,0 +1,252 @@
+//! Collects the columns that the outbox processors read, so that a source can check its tables before any row arrives.
+
+mod comparison;
+mod referenced;
+
+pub use comparison::{ColumnProblem, OutboxTable, Severity, UnsuitableColumn};
+use tailpost_core::row::{NameCase, Table};
+use tailpost_core::time::time_format::TimeFormat;
+
+use self::referenced::{InspectedFields, ReferencedField};
+use super::pipeline::{
+    AuditConfig, CleanupConfig, EventIdField, ProcessorConfig, SinkConfig, SourceConfig, TableLayout,
+    column_names_match_loosely,
+};
+use super::slips::WrittenTemplate;
+use super::syntax::pattern::OutboxPattern;
+
+/// The fields that each outbox processor reads, in the order of the pipeline file.
+#[derive(Debug, Clone, Default)]
+pub struct OutboxFields {
+    processors: Vec<ProcessorFields>,
+    inspected: Vec<InspectedFields>,
+    cleanup: Option<CleanupConfig>,
+    has_masks: bool,
+    templates: Vec<WrittenTemplate>,
+}
+
+#[derive(Debug, Clone)]
+struct ProcessorFields {
+    tables: Vec<OutboxPattern>,
+    fields: Vec<ReferencedField>,
+    /// The fields of the topic rule, of the sinks and of the audit log.
+    delivery_fields: Vec<ReferencedField>,
+    ordering_key: Option<String>,
+    layout: Option<TableLayout>,
+    layout_options: LayoutOptions,
+    id: EventIdField,
+    time_column: Option<String>,
+    time_form: TimeFormat,
+}
+
+/// The keys of an outbox processor that change how its layout is read.
+#[derive(Debug, Clone, Default)]
+pub struct LayoutOptions {
+    pub keep_envelope: bool,
+    pub named_brokers: Vec<String>,
+}
+
+impl LayoutOptions {
+    /// The names of the fields that only this layout's events have.
+    pub fn layout_specific_fields(&self, layout: TableLayout) -> &'static [&'static str] {
+        match layout {
+            TableLayout::MassTransit if self.keep_envelope => &[TableLayout::ENVELOPE, "exchange"],
+            TableLayout::Eventuate => &[TableLayout::ENVELOPE],
+            TableLayout::Wolverine => &["group_id"],
+            _ => &[],
+        }
+    }
+}
+
+/// The layout, the id column and the time column of one outbox table. They come from the table's outbox processor.
+#[derive(Debug, Clone)]
+pub struct TableFields<'a> {
+    pub layout: Option<TableLayout>,
+    pub layout_options: LayoutOptions,
+    /// `None` if no processor takes the table, or if its layout gives the ids.
+    pub id: Option<&'a EventIdField>,
+    /// The column that tells a row's age. The table may not have it.
+    pub time_column: &'a str,
+    pub time_form: TimeFormat,
+    /// The column that names an event's aggregate; `None` if that is inside a library's message.
+    pub aggregate: Option<&'a str>,
+    /// Rows that differ in this column need no order among each other; `None` if no single column says that.
+    pub ordering_key: Option<&'a str>,
+}
+
+impl OutboxFields {
+    pub(crate) fn new<'s>(
+        source: &SourceConfig,
+        processors: &[ProcessorConfig],
+        sinks: impl Iterator<Item = &'s SinkConfig>,
+        cleanup: Option<&CleanupConfig>,
+        audit: Option<&AuditConfig>,
+        templates: Vec<WrittenTemplate>,
+    ) -> Self {
+        let sinks: Vec<&SinkConfig> = sinks.collect();
+        let outboxes = processors.iter().filter_map(ProcessorConfig::as_outbox);
+        let fields = outboxes.map(|outbox| ProcessorFields {
+            tables: outbox.tables.clone(),
+            fields: referenced::fields_needed_for_record(outbox, &sinks),
+            delivery_fields: referenced::fields_needed_for_delivery(outbox, source, &sinks, audit),
+            ordering_key: referenced::field_that_separates_orders(outbox, &sinks),
+            layout: outbox.layout,
+            layout_options: LayoutOptions {
+                keep_envelope: outbox.keep_envelope,
+                named_brokers: outbox.named_brokers.clone(),
+            },
+            time_form: outbox.timestamp_unit_and_zone(),
+            id: outbox.columns.event_id.clone(),
+            time_column: match outbox.layout {
+                Some(layout) => layout.time_column().map(str::to_owned),
+                None => outbox.columns.timestamp.as_ref().map(|column| column.name.clone()),
+            },
+        });
+        Self {
+            processors: fields.collect(),
+            inspected: processors
+                .iter()
+                .filter_map(|processor| referenced::fields_read_by_processor(processor, source))
+                .collect(),
+            cleanup: cleanup.cloned(),
+            templates,
+            has_masks: processors
+                .iter()
+                .any(|processor| matches!(processor, ProcessorConfig::Mask(_))),
+        }
+    }
+
+    /// The fields that the pipeline file names. A name with a colon is left out, because it may be a misspelt prefix.
+    pub(crate) fn field_names(&self) -> Vec<&str> {
+        let of_outboxes = self
+            .processors
+            .iter()
+            .flat_map(|processor| processor.fields.iter().chain(&processor.delivery_fields));
+        let fields = of_outboxes.chain(self.inspected.iter().flat_map(|inspected| &inspected.fields));
+        fields
+            .map(|field| field.name.as_str())
+            .filter(|name| !name.contains(':'))
+            .collect()
+    }
+
+    /// The slips in templates that only a table's columns show. Each text follows the table's name.
+    pub fn describe_slips_with_columns<'c>(&'c self, columns: impl Iterator<Item = &'c str>) -> Vec<String> {
+        let named = self.field_names();
+        let all = Vec::from_iter(columns.chain(named.iter().copied()));
+        let unsuspected = self
+            .templates
+            .iter()
+            .filter(|template| template.describe_slip(&named).is_none());
+        let slips = unsuspected.filter_map(|template| {
+            let slip = template.describe_slip(&all)?;
+            Some(format!(
+                "has a column that `{}` names but does not read: {slip}",
+                template.path
+            ))
+        });
+        slips.collect()
+    }
+
+    /// The first outbox processor that handles the table.
+    fn processor_for_table(&self, case: NameCase, schema: &str, name: &str) -> Option<&ProcessorFields> {
+        let matches = |pattern: &OutboxPattern| pattern.matches_table_with_case(case, schema, name);
+        let mut processors = self.processors.iter();
+        processors.find(|processor| processor.tables.is_empty() || processor.tables.iter().any(matches))
+    }
+
+    pub fn has_mask_processors(&self) -> bool {
+        self.has_masks
+    }
+
+    pub fn uses_library_table_layout(&self) -> bool {
+        self.processors.iter().any(|processor| processor.layout.is_some())
+    }
+
+    /// The field with the id of the table's events; `None` if no processor takes the table, or if its layout gives the
+    /// ids.
+    pub fn event_id_field(&self, case: NameCase, schema: &str, name: &str) -> Option<&EventIdField> {
+        let processor = self.processor_for_table(case, schema, name)?;
+        processor.layout.is_none().then_some(&processor.id)
+    }
+
+    pub fn fields_for_table(&self, table: &Table) -> TableFields<'_> {
+        let processor = self.processor_for_table(table.name_case, &table.schema, &table.name);
+        let own_time = processor
+            .and_then(|processor| processor.time_column.as_deref())
+            .unwrap_or(Table::CREATED_AT);
+        let mut time_form = processor
+            .map(|processor| processor.time_form.clone())
+            .unwrap_or_default();
+        let cleanup = self.cleanup.as_ref();
+        let time_column = cleanup
+            .and_then(|cleanup| cleanup.column.as_deref())
+            .unwrap_or(own_time);
+        time_form.unit = cleanup
+            .and_then(|cleanup| cleanup.unit)
+            .or(time_form.unit.filter(|_| time_column == own_time));
+        let mut plain_fields = processor
+            .iter()
+            .filter(|processor| processor.layout.is_none())
+            .flat_map(|processor| &processor.fields);
+        TableFields {
+            layout: processor.and_then(|processor| processor.layout),
+            layout_options: processor
+                .map(|processor| processor.layout_options.clone())
+                .unwrap_or_default(),
+            id: self.event_id_field(table.name_case, &table.schema, &table.name),
+            time_column,
+            time_form,
+            ordering_key: processor.and_then(|processor| processor.ordering_key.as_deref()),
+            aggregate: plain_fields
+                .find(|field| field.setting == "columns.aggregate_id")
+                .map(|field| field.name.as_str()),
+        }
+    }
+
+    /// Whether the pipeline deletes delivered rows, and so needs their keys.
+    pub fn is_row_cleanup_enabled(&self) -> bool {
+        self.cleanup.is_some()
+    }
+
+    /// Whether the table's rows come without the payload that their records need.
+    pub fn lacks_payload_column(&self, table: &Table) -> bool {
+        let processor = self.processor_for_table(table.name_case, &table.schema, &table.name);
+        let mut fields = processor
+            .iter()
+            .filter(|processor| processor.layout.is_none())
+            .flat_map(|processor| &processor.fields);
+        fields.any(|field| {
+            field.setting == "columns.payload" && !table.columns.iter().any(|column| field.reads_column(&column.name))
+        })
+    }
+
+    /// Whether the column holds a part of the event itself. An application may update the other columns, such as a status.
+    pub fn column_holds_event_data(&self, table: &Table, column: &str) -> bool {
+        const PARTS: [&str; 6] = [
+            "event_id",
+            "event_type",
+            "aggregate_type",
+            "aggregate_id",
+            "topic",
+            "payload",
+        ];
+        let is_part = |field: &&ReferencedField| {
+            field
+                .setting
+                .strip_prefix("columns.")
+                .is_some_and(|key| PARTS.contains(&key))
+        };
+        let processor = self.processor_for_table(table.name_case, &table.schema, &table.name);
+        match processor.map(|processor| (processor.layout, &processor.fields)) {
+            Some((Some(layout), _)) => layout
+                .required_columns()
+                .iter()
+                .any(|name| column_names_match_loosely(name, column)),
+            Some((None, fields)) if fields.iter().any(|field| field.setting == "columns.payload") => {
+                fields.iter().filter(is_part).any(|field| field.reads_column(column))
+            }
+            // A sink's template may read any column.
+            _ => true,
+        }
+    }
+}

@@ -1,0 +1,252 @@
+//! The settings of `spec.errors` and `spec.dead_letter`.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use secrecy::SecretString;
+
+use super::connection::http_client::headers_parser;
+use super::shared_stores;
+use super::template::non_checkpoint_topic_parser;
+use crate::key::{
+    ConfigKey, ConfigValueParser, DAY, DummyValuePattern, HOUR, KeyValue, SECOND, Section, TypeTagKey, TypeTagVariant,
+    duration, file_path, keys, keyword_enum, mapping, secret,
+};
+use crate::pipeline::SharedStorage;
+use crate::reader::{ConfigReader, ReadResult};
+use crate::syntax::url::parse_url;
+
+/// The policy for each kind of event that cannot be delivered.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct ErrorPolicies {
+    pub invalid: ErrorPolicy,
+    pub unroutable: ErrorPolicy,
+    pub rejected: ErrorPolicy,
+}
+
+/// The action to take for an event that cannot be delivered.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ErrorPolicy {
+    /// Stop the pipeline and report the cause.
+    Halt,
+    /// Store the event as a dead letter in `spec.dead_letter` and continue.
+    DeadLetter,
+    /// Count the event as skipped and continue.
+    Skip,
+}
+
+/// The settings for dead letters (`spec.dead_letter`).
+#[derive(Debug, Clone)]
+pub struct DeadLetterConfig {
+    pub place: DeadLetterStorage,
+    pub oversized: OversizedDeadLetter,
+    /// The webhook to notify about dead letters. `None` disables notifications.
+    pub notify: Option<WebhookConfig>,
+}
+
+/// Where dead letters are kept.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum DeadLetterStorage {
+    /// A Kafka topic in the same cluster as the sink.
+    Topic(String),
+    /// A local SQLite file.
+    File(DeadLetterFile),
+    Shared(Arc<SharedStorage>),
+}
+
+impl DeadLetterConfig {
+    /// Returns the dead letter topic, or `None` if dead letters are stored elsewhere.
+    pub fn topic(&self) -> Option<&str> {
+        match &self.place {
+            DeadLetterStorage::Topic(topic) => Some(topic),
+            DeadLetterStorage::File(_) | DeadLetterStorage::Shared(_) => None,
+        }
+    }
+}
+
+/// The action to take when a dead letter is too large for the dead letter topic, or the source had to discard its
+/// content.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum OversizedDeadLetter {
+    /// Stop the pipeline. The event is not lost, because the database's log still has it.
+    Halt,
+    /// Store a stub as the dead letter, with the event's size, hash and position but without its content.
+    Stub,
+}
+
+keys! {
+    pub(super) struct ErrorPolicyKeys {
+        /// The policy for an event with a missing or malformed value.
+        invalid: Option<ErrorPolicy> = define_error_policy_key(),
+        /// The policy for an event that has no valid topic or URL, or that no processor takes.
+        unroutable: Option<ErrorPolicy> = define_error_policy_key(),
+        /// The policy for an event that exceeds a limit, or that the target refuses.
+        rejected: Option<ErrorPolicy> = define_error_policy_key(),
+    }
+}
+
+keys! {
+    struct DeadLetterKeys(config: ConfigKey<DeadLetterConfigKeys>) {
+        config: DeadLetterConfigKeys = config,
+        /// A webhook that is [notified](../operate/dead-letters.md#notifications) of new dead letters.
+        notify: Option<WebhookConfig> = mapping(NotifyKeys::section().map_to_settings()).optional(),
+    }
+}
+
+keys! {
+    struct DeadLetterConfigKeys(place: Section<DeadLetterStorage>) {
+        place: DeadLetterStorage = place,
+        /// The action if a dead letter is too large, or the source had to discard its content. `stub` stores it without
+        /// its value.
+        oversized: OversizedDeadLetter =
+            keyword_enum([("halt", OversizedDeadLetter::Halt), ("stub", OversizedDeadLetter::Stub)]).with_default("halt"),
+    }
+}
+
+keys! {
+    struct DeadLetterTopicKeys {
+        /// A topic in the sink's cluster, other than the checkpoint topic.
+        topic: String = non_checkpoint_topic_parser().with_missing_key_hint("the topic for dead letters").required(),
+    }
+}
+
+keys! {
+    /// `spec.dead_letter` of type `sqlite`.
+    #[derive(Debug, Clone, PartialEq, Eq)]
+    pub struct DeadLetterFile from DeadLetterFileKeys {
+        /// The SQLite file, relative to the state folder.
+        path: PathBuf = file_path().with_missing_key_hint("the path of the SQLite file for dead letters").required(),
+        /// Older dead letters are deleted once an hour, while the pipeline stores new ones.
+        retention: Option<Duration> = duration(HOUR..=3650 * DAY).optional().with_documented_default("until you purge them"),
+    }
+}
+
+keys! {
+    /// The webhook that is notified about dead letters.
+    #[derive(Debug, Clone)]
+    pub struct WebhookConfig from NotifyKeys {
+        /// The URL that receives the notifications as JSON.
+        webhook: SecretString = webhook_url_parser().required(),
+        /// The headers of each notification.
+        headers: Vec<(String, SecretString)> = headers_parser().or_empty(),
+        /// The minimum time between two notifications.
+        interval: Duration = duration(SECOND..=HOUR).with_default("1m"),
+    }
+}
+
+pub(super) fn error_policies_parser() -> ConfigValueParser<ErrorPolicyKeys> {
+    mapping(ErrorPolicyKeys::section())
+}
+
+fn define_error_policy_key() -> ConfigKey<Option<ErrorPolicy>> {
+    let policies = [
+        ("halt", ErrorPolicy::Halt),
+        ("dead_letter", ErrorPolicy::DeadLetter),
+        ("skip", ErrorPolicy::Skip),
+    ];
+    keyword_enum(policies)
+        .optional()
+        .with_documented_default("`dead_letter` if `spec.dead_letter` is set, else `halt`")
+}
+
+pub(super) fn dead_letter_parser() -> ConfigValueParser<DeadLetterConfig> {
+    // `expected` describes `config`, if that key is required.
+    let stored_in = |place, expected: Option<&str>| {
+        let config = mapping(DeadLetterConfigKeys::section(place));
+        let config = match expected {
+            Some(expected) => config.with_missing_key_hint(expected).required(),
+            None => config.or_empty_mapping(),
+        };
+        DeadLetterKeys::section(config).and_then(|_, _, keys| {
+            let config = keys.config.value?;
+            Ok(DeadLetterConfig {
+                place: config.place.value?,
+                oversized: config.oversized.value?,
+                notify: keys.notify.value?,
+            })
+        })
+    };
+    let topic = DeadLetterTopicKeys::section().and_then(|_, _, keys| keys.topic.value.map(DeadLetterStorage::Topic));
+    let file = DeadLetterFileKeys::section()
+        .map_to_settings()
+        .map(DeadLetterStorage::File);
+    let named = Some("a mapping with a topic or a path");
+    let mut choices = vec![
+        TypeTagVariant::new(&["kafka"], stored_in(topic, named)),
+        TypeTagVariant::new(&["sqlite"], stored_in(file, named)),
+    ];
+    choices.extend(shared_stores::shared_storage_types().map(|shared| {
+        let expected = shared.needs_config.then_some("a mapping with a dsn");
+        TypeTagVariant::new(
+            shared.words,
+            stored_in(shared.keys.map(DeadLetterStorage::Shared), expected),
+        )
+    }));
+    let types = TypeTagKey {
+        what: "dead letter type",
+        meaning: "The store: a Kafka topic, a local SQLite file or a [shared \
+                  store](../operate/several-machines.md#shared-stores).",
+        choices,
+        unsupported: &[],
+        guess: |_| Some("kafka"),
+    };
+    types.into_mapping_parser()
+}
+
+fn webhook_url_parser() -> ConfigValueParser<SecretString> {
+    const URL: &str = "an http or https URL";
+    secret(URL)
+        .with_dummy_value(DummyValuePattern::HTTP_URL)
+        .and_then(|reader, field, url| match parse_url(&url) {
+            Some(_) => Ok(SecretString::from(url)),
+            // Do not show the invalid URL in the message, because it can contain a secret.
+            None => Err(reader.refuse_value(field, format!("the webhook URL is invalid: expected {URL}"))),
+        })
+}
+
+const NO_PLACE: &str = "`dead_letter` needs a store for dead letters: add `spec.dead_letter: {type: kafka, config: \
+                        {topic: ...}}` or `{type: sqlite, config: {path: ...}}`";
+
+/// Fills in the default policy, which is `dead_letter` if `spec.dead_letter` is set, and `halt` otherwise.
+pub(super) fn fill_in_default_error_policies(
+    reader: &mut ConfigReader<'_>,
+    keys: ErrorPolicyKeys,
+    dead_letter: &KeyValue<Option<DeadLetterConfig>>,
+) -> ReadResult<ErrorPolicies> {
+    let default = if dead_letter.is_set() {
+        ErrorPolicy::DeadLetter
+    } else {
+        ErrorPolicy::Halt
+    };
+    let [invalid, unroutable, rejected] = [keys.invalid, keys.unroutable, keys.rejected].map(|mut key| {
+        let is_possible = dead_letter.is_set() || !matches!(key.value, Ok(Some(ErrorPolicy::DeadLetter)));
+        key.reject_if_set_but_not_allowed(is_possible, reader, &format!("{NO_PLACE}, or write `halt` or `skip`"));
+        key.value.map(|policy| policy.unwrap_or(default))
+    });
+    let policies = ErrorPolicies {
+        invalid: invalid?,
+        unroutable: unroutable?,
+        rejected: rejected?,
+    };
+    let is_used = [policies.invalid, policies.unroutable, policies.rejected].contains(&ErrorPolicy::DeadLetter);
+    if let Some(at) = dead_letter.location().filter(|_| !is_used) {
+        reader.add_warning(
+            at,
+            "no error policy stores dead letters here: no key in `spec.errors` is set to `dead_letter`",
+        );
+    }
+    Ok(policies)
+}
+
+/// Rejects each `dead_letter` action of a processor if `spec.dead_letter` is not set.
+pub(super) fn require_dead_letter_store_if_used(
+    reader: &mut ConfigReader<'_>,
+    dead_letter: &KeyValue<Option<DeadLetterConfig>>,
+) {
+    if !dead_letter.is_set() {
+        for at in std::mem::take(&mut reader.facts.dead_letter_actions) {
+            reader.refuse_value(&at, format!("{NO_PLACE}, or write `halt` or `warn`"));
+        }
+    }
+}

@@ -1,0 +1,206 @@
+//! The interface through which a source updates its pipeline's status.
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use serde::{Deserialize, Serialize};
+
+use super::{PipelineStatus, RequiredAccess, ResendOverlap, SourceEvidence, State};
+use crate::position::{DisplayPosition, LogCoordinates};
+
+/// How much log the database server retains, as last observed.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(tag = "kind", rename_all = "snake_case")]
+pub enum RetainedLog {
+    /// The WAL that PostgreSQL retains for the replication slot.
+    Slot {
+        slot: String,
+        /// Bytes of WAL from the slot's `restart_lsn` to the end of the log; `None` if the server no longer retains WAL
+        /// for the slot.
+        bytes: Option<u64>,
+        wal_status: Option<String>,
+    },
+    /// The binlog files of MySQL or MariaDB. The server's settings decide how long they are kept, regardless of any
+    /// reader.
+    Binlog {
+        oldest_file: String,
+        files: u64,
+        bytes: u64,
+    },
+    /// MongoDB's oplog, which drops its oldest entries regardless of any reader.
+    Oplog {
+        bytes: u64,
+        /// How long an entry stays, at the average rate of writing.
+        window_seconds: u64,
+        /// How long it takes until the oplog drops the checkpoint's entry.
+        left_seconds: u64,
+    },
+}
+
+impl RetainedLog {
+    pub fn bytes(&self) -> Option<u64> {
+        match self {
+            Self::Slot { bytes, .. } => *bytes,
+            Self::Binlog { bytes, .. } | Self::Oplog { bytes, .. } => Some(*bytes),
+        }
+    }
+
+    /// The time that an oplog has left, and its whole window.
+    pub fn oplog_seconds(&self) -> Option<(u64, u64)> {
+        match *self {
+            Self::Oplog {
+                left_seconds,
+                window_seconds,
+                ..
+            } => Some((left_seconds, window_seconds)),
+            Self::Slot { .. } | Self::Binlog { .. } => None,
+        }
+    }
+}
+
+/// A source's handle to its pipeline's status.
+#[derive(Debug, Clone)]
+pub struct SourceStatus(Arc<PipelineStatus>);
+
+/// Keeps a reason in the pipeline's status until it is dropped.
+#[must_use]
+pub struct StartObstacle<'v>(&'v SourceStatus);
+
+impl Drop for StartObstacle<'_> {
+    fn drop(&mut self) {
+        self.0.0.lock_fields().start_obstacle = None;
+    }
+}
+
+impl SourceStatus {
+    pub fn new(status: Arc<PipelineStatus>) -> Self {
+        Self(status)
+    }
+
+    pub fn record_stream_start(&self) {
+        self.0.record_stream_start();
+    }
+
+    pub fn stream_start_count(&self) -> u64 {
+        self.0.stream_start_count()
+    }
+
+    pub fn record_evidence(&self, evidence: SourceEvidence) {
+        self.0.record_source_evidence(evidence);
+    }
+
+    /// Notes that this instance holds the source's lock and is waiting for the position to start from.
+    pub fn set_starting(&self) {
+        self.0.enter_state(State::Starting);
+    }
+
+    /// Enters the stand-by state, and logs it only if the state or its reason is new.
+    pub fn enter_stand_by(&self, reason: String) {
+        // A stand-by writes nothing, so it would never learn that these refusals have ended.
+        for status in self.0.sink_statuses() {
+            for access in [
+                RequiredAccess::SinkLogin,
+                RequiredAccess::SinkWrite,
+                RequiredAccess::Checkpoint,
+            ] {
+                status.clear_access_denied(access);
+            }
+        }
+        if !matches!(self.0.state(), State::StandBy { reason: known } if known == reason) {
+            tracing::warn!(reason, "standing by");
+        }
+        self.0.enter_state(State::StandBy { reason });
+    }
+
+    /// Logs why a step of the start waits. The pipeline is not ready for that reason while the result lives.
+    pub fn report_why_start_waits(&self, reason: String) -> StartObstacle<'_> {
+        tracing::warn!("{reason}");
+        self.0.lock_fields().start_obstacle = Some(reason);
+        StartObstacle(self)
+    }
+
+    /// Notes that the source has closed its connection until the relay has room.
+    pub fn set_waiting(&self, reason: String) {
+        self.0.enter_state(State::Waiting { reason });
+        self.0.lock_fields().is_source_waiting_for_room = true;
+    }
+
+    /// Sets or clears the reason why no events arrive although the log advances. The reason survives reconnects.
+    /// Returns true if it has changed.
+    pub fn set_stall_reason(&self, trouble: Option<String>) -> bool {
+        let mut inner = self.0.lock_fields();
+        if let Some(trouble) = &trouble {
+            inner.set_last_error(trouble);
+        }
+        let news = inner.source_trouble != trouble;
+        inner.source_trouble = trouble;
+        news
+    }
+
+    /// Shows a problem as the last error, without making the pipeline not ready.
+    pub fn set_last_error(&self, text: &str) {
+        self.0.lock_fields().set_last_error(text);
+    }
+
+    /// Replaces the list of selected tables whose changes do not arrive. The pipeline is ready only while it is empty.
+    pub fn set_uncaptured_tables(&self, lines: Vec<String>) {
+        self.0.lock_fields().not_captured = lines;
+    }
+
+    /// Sets or clears the warning that the pipeline file selects less than the checkpoint did. Returns true if it has
+    /// changed. `has_left_out` says whether an earlier connection has skipped such events.
+    pub fn set_removed_patterns_warning(&self, warning: Option<String>, has_left_out: bool) -> bool {
+        let mut inner = self.0.lock_fields();
+        inner.has_left_out = has_left_out;
+        std::mem::replace(&mut inner.left_out, warning.clone()) != warning
+    }
+
+    /// Records the position that was confirmed to the database.
+    pub fn record_confirmed(&self, place: DisplayPosition) {
+        self.0.lock_fields().confirmed = Some((place, Instant::now()));
+    }
+
+    /// Records the end position of each log file, oldest first. The values are comparable with [`Position::log_coordinates`].
+    ///
+    /// [`Position::log_coordinates`]: crate::position::Position::log_coordinates
+    pub fn set_log_files(&self, files: Vec<LogCoordinates>) {
+        self.0.lock_log_progress().set_log_files(files);
+        if self.0.lock_log_progress().has_read_everything() {
+            self.0.lock_fields().failed_streams = None;
+        }
+    }
+
+    /// Records how much log the database server retains.
+    pub fn set_retained_log(&self, kept: RetainedLog) {
+        self.0.lock_fields().kept = Some(kept);
+    }
+
+    /// Records whether the server is decoding a large transaction, which delays all later events.
+    pub fn set_decoding_large_transaction(&self, is_decoding: bool) {
+        self.0.lock_fields().decoding_large_transaction = is_decoding;
+        if is_decoding {
+            self.record_evidence(SourceEvidence::Working);
+        }
+    }
+
+    /// Counts a gap in the log that an operator has accepted.
+    pub fn record_accepted_gap(&self) {
+        self.0.update_totals(|totals| totals.accepted_gaps += 1);
+        // A restored database gives its new events the numbers of lost ones.
+        self.0.set_possible_duplicate_range(ResendOverlap::None);
+    }
+
+    /// Notes that a refill begins, any of whose rows may be a repeat.
+    pub fn record_refill_start(&self) {
+        self.0.set_possible_duplicate_range(ResendOverlap::Any);
+    }
+
+    /// Notes that the repeats of a refill end when the next stream starts.
+    pub fn record_refill_end(&self) {
+        self.0.set_possible_duplicate_range(ResendOverlap::Open);
+    }
+
+    pub fn record_replay_slot_created(&self) {
+        self.0.record_replay_slot_created();
+    }
+}

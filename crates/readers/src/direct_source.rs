@@ -1,0 +1,102 @@
+//! Runs one connection of a source without a relay, for commands that only read events.
+
+use std::sync::Arc;
+
+use tailpost_config::Pipeline;
+use tailpost_core::batch::LogBatch;
+use tailpost_core::position::Position;
+use tailpost_core::status::{PipelineStatus, SourceStatus};
+use tailpost_relay::supervisor::new_pipeline_status;
+use tailpost_sources::backfill::BackfillPurpose;
+use tailpost_sources::database::SourceFactory;
+use tailpost_sources::replay::ReplayFilter;
+use tailpost_sources::{BatchSender, LogChannel, RecoveryOverride, SourceError, SourceOptions, StartPositionSource};
+use tokio::sync::{mpsc, watch};
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::AbortOnDropHandle;
+
+use super::isolation::unique_reader_identity;
+
+/// How a source reads the wanted events.
+pub(crate) struct SourcePlan {
+    pub(crate) purpose: BackfillPurpose,
+    /// `None` if the source's settings say where to start.
+    pub(crate) from: Option<Position>,
+    pub(crate) filter: Option<ReplayFilter>,
+}
+
+impl SourcePlan {
+    pub(crate) fn whole_log_from(from: Option<Position>) -> Self {
+        Self {
+            purpose: BackfillPurpose::None,
+            from,
+            filter: None,
+        }
+    }
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum ReadUntil {
+    LogEnd,
+    Dropped,
+}
+
+pub(crate) struct DirectSource {
+    pub(crate) status: Arc<PipelineStatus>,
+    batches: mpsc::Receiver<LogBatch>,
+    /// A source that has ended waits until this is dropped.
+    confirming: Option<watch::Sender<Option<Position>>>,
+    task: AbortOnDropHandle<Result<(), SourceError>>,
+}
+
+impl DirectSource {
+    /// `reader` must be a pipeline without side effects.
+    pub(crate) fn start(reader: &Pipeline, command: &str, plan: SourcePlan, until: ReadUntil) -> Self {
+        let (sender, batches) = mpsc::channel(1);
+        let (confirming, confirmed) = watch::channel(None);
+        let status = new_pipeline_status(reader);
+        let mut log = LogChannel {
+            batches: BatchSender::new(sender, plan.from),
+            confirmed,
+            stop: CancellationToken::new(),
+            claim: StartPositionSource::Known { shared: false },
+            source_status: SourceStatus::new(Arc::clone(&status)),
+            diversion: None,
+        };
+        log.batches.set_replay_filter_if_unset(plan.filter.as_ref());
+        let options = SourceOptions {
+            stall_timeout: reader.delivery.stall_timeout,
+            progress_timeout: reader.delivery.progress_timeout,
+            once: until == ReadUntil::LogEnd,
+            recovery: RecoveryOverride::Nothing,
+            again: until == ReadUntil::LogEnd,
+        };
+        let source = SourceFactory::new(unique_reader_identity(reader, command), &reader.source, plan.purpose);
+        let task = tokio::spawn(async move { Box::pin(source.run(options, &mut log)).await });
+        Self {
+            status,
+            batches,
+            confirming: Some(confirming),
+            task: AbortOnDropHandle::new(task),
+        }
+    }
+
+    /// `None` at the end. Cancel safe. Do not call it again after the end or an error.
+    pub(crate) async fn next_batch(&mut self) -> Result<Option<LogBatch>, SourceError> {
+        if let Some(batch) = self.batches.recv().await {
+            return Ok(Some(batch));
+        }
+        self.confirming = None;
+        let ended = (&mut self.task).await;
+        ended
+            .unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()))
+            .map(|()| None)
+    }
+
+    /// Lets the server free the log that a temporary slot holds before this position.
+    pub(crate) fn confirm(&self, position: Position) {
+        if let Some(confirming) = &self.confirming {
+            confirming.send_replace(Some(position));
+        }
+    }
+}

@@ -1,0 +1,52 @@
+//! Keeps a reader apart from the real pipeline: it gets its own name, and none of the pipeline's side effects.
+
+use tailpost_config::{CheckpointConfig, CommitPolicy, DeadLetterConfig, Pipeline, SchemaRegistration};
+use tailpost_sources::database::TemporaryReaderStart;
+use tailpost_sources::{PipelineIdentity, database};
+
+/// An identity with a unique name, because the real pipeline may be running and holding its own lock.
+pub(crate) fn unique_reader_identity(pipeline: &Pipeline, command: &str) -> PipelineIdentity {
+    PipelineIdentity::for_temporary_reader(unique_reader_name(pipeline, command), pipeline)
+}
+
+pub(crate) fn unique_reader_name(pipeline: &Pipeline, command: &str) -> String {
+    format!("{} {command} {:08x}", pipeline.name, rand::random::<u32>())
+}
+
+/// Builds a pipeline without side effects from the settings that shape the leading sink's records.
+pub(crate) fn pipeline_without_side_effects(
+    mut pipeline: Pipeline,
+    command: &str,
+    start: &TemporaryReaderStart,
+) -> Pipeline {
+    pipeline.sink.disable_exactly_once();
+    pipeline.set_schema_registration(SchemaRegistration::Simulated);
+    // Every field is named, so that the compiler asks whether a visit needs a new feature.
+    Pipeline {
+        name: pipeline.name,
+        tenant: pipeline.tenant,
+        labels: pipeline.labels,
+        annotations: pipeline.annotations,
+        source: database::of(&pipeline.source).to_temporary_reader(command, start),
+        processors: pipeline.processors,
+        sink: pipeline.sink,
+        errors: pipeline.errors,
+        delivery: pipeline.delivery,
+        restart: pipeline.restart,
+        dead_letter: pipeline
+            .dead_letter
+            .map(|config| DeadLetterConfig { notify: None, ..config }),
+        // A visit only reads these three settings, and starts no task for them.
+        backfill: pipeline.backfill,
+        existing_rows: pipeline.existing_rows,
+        cleanup: pipeline.cleanup,
+        settings_checksum: pipeline.settings_checksum,
+        further_sinks: Vec::new(),
+        // A quorum needs the other sinks.
+        commit_policy: CommitPolicy::Required,
+        refill: false,
+        audit: None,
+        dispatches: None,
+        checkpoint: CheckpointConfig::File,
+    }
+}

@@ -1,0 +1,26 @@
+//! Reads the log after a pipeline's checkpoint, beside the pipeline. Those events are still on their way.
+
+use tailpost_config::Pipeline;
+use tailpost_core::batch::LogBatch;
+use tailpost_core::position::Position;
+use tailpost_sources::SourceError;
+use tailpost_sources::database::TemporaryReaderStart;
+
+use super::direct_source::{DirectSource, ReadUntil, SourcePlan};
+use super::isolation::pipeline_without_side_effects;
+
+/// Passes on each batch from `checkpoint` to the present end of the log. Returns a message for each selected table whose
+/// events the batches may lack.
+pub async fn read_batches_to_log_end(
+    pipeline: &Pipeline,
+    checkpoint: Position,
+    mut take: impl FnMut(LogBatch) -> Result<(), SourceError>,
+) -> Result<Vec<String>, SourceError> {
+    let reader = pipeline_without_side_effects(pipeline.clone(), "cleanup", &TemporaryReaderStart::Checkpoint);
+    let plan = SourcePlan::whole_log_from(Some(checkpoint));
+    let mut source = DirectSource::start(&reader, "cleanup", plan, ReadUntil::LogEnd);
+    while let Some(batch) = source.next_batch().await? {
+        take(batch)?;
+    }
+    Ok(source.status.snapshot().not_captured)
+}

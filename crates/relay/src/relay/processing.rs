@@ -1,0 +1,117 @@
+//! Runs the processors inside the relay: fetches the schemas that they need, and reports what they have noticed.
+
+use std::sync::Arc;
+
+use tailpost_clients::schema_registry::{RegistryError, SchemaFetcher};
+use tailpost_core::report::log_throttle::LogThrottle;
+use tailpost_core::status::PipelineStatus;
+use tailpost_processors::{Notice, ProcessorChain, UnknownColumn};
+use tokio::time::Instant;
+
+#[derive(Debug)]
+pub(super) struct ProcessorRunner {
+    pub(super) chain: ProcessorChain,
+    schema_fetcher: SchemaFetcher,
+    log_throttle: LogThrottle,
+    status: Arc<PipelineStatus>,
+}
+
+impl ProcessorRunner {
+    pub(super) fn new(chain: ProcessorChain, status: &Arc<PipelineStatus>) -> Self {
+        Self {
+            schema_fetcher: SchemaFetcher::with_refresher(chain.schema_registries(), status),
+            chain,
+            log_throttle: LogThrottle::default(),
+            status: Arc::clone(status),
+        }
+    }
+
+    /// Whether `fetch_schema` has something to wait for: a schema, or a failure of the refresher.
+    pub(super) fn needs_schema(&self) -> bool {
+        self.chain.pending_schema_request().is_some() || self.schema_fetcher.has_refresher()
+    }
+
+    pub(super) fn is_blocked_by_failing_registry(&self) -> bool {
+        self.chain.event_awaiting_schema().is_some() && self.schema_fetcher.has_last_request_failed()
+    }
+
+    /// Fetches the next schema that the processors need, and gives it to them. Cancel safe.
+    pub(super) async fn fetch_schema(&mut self) -> Result<(), RegistryError> {
+        let waiting_us = self
+            .chain
+            .event_awaiting_schema()
+            .map_or(0, |event| event.commit_time_us);
+        let answer = self
+            .schema_fetcher
+            .wait_for_answer(self.chain.pending_schema_request(), waiting_us, &self.status)
+            .await?;
+        self.chain.accept_registry_answer(answer);
+        Ok(())
+    }
+
+    /// Adds the number of events that each processor has acted on to the metrics.
+    pub(super) fn report_processor_counts(&mut self) {
+        let counts = self
+            .chain
+            .take_event_counts_by_processor()
+            .filter(|(_, count)| *count > 0);
+        self.status.update_totals(|totals| {
+            for (processor, count) in counts {
+                *totals.processed.entry(processor).or_default() += count;
+            }
+        });
+    }
+
+    /// Counts and logs the faults that the processors have noticed since the last call.
+    pub(super) fn report_processor_faults(&mut self) {
+        self.chain
+            .drain_notices(|processor, notice| report_notice(processor, notice, &self.status, &mut self.log_throttle));
+    }
+}
+
+fn report_notice(processor: &str, notice: Notice, status: &PipelineStatus, throttle: &mut LogThrottle) {
+    let mut may_log = |rule| throttle.suppressed_count_if_may_log(&format!("{rule} of {processor}"), Instant::now());
+    match notice {
+        Notice::SequenceFaults(faults) => {
+            status.update_totals(|totals| {
+                for (fault, count) in &faults.counts {
+                    *totals.sequence_faults.entry(*fault).or_default() += count;
+                }
+            });
+            let Some((text, at)) = faults.warned else { return };
+            let Some(spared) = may_log("sequence") else { return };
+            let spared = (spared > 0).then_some(spared);
+            tracing::warn!(%processor, at, error = text, spared, "an event of an aggregate is out of sequence");
+        }
+        Notice::KeyConflicts(conflicts) => {
+            status.update_totals(|totals| totals.key_conflicts += conflicts.count);
+            let Some((text, at)) = conflicts.warned else { return };
+            let Some(spared) = may_log("keys") else { return };
+            let spared = (spared > 0).then_some(spared);
+            tracing::warn!(%processor, at, error = text, spared, "idempotency key used twice");
+        }
+        // A misspelt mask would leak data, and a misspelt filter would drop events.
+        Notice::UnknownColumns(effect, columns) => {
+            for UnknownColumn { table, path, is_meant } in columns {
+                if is_meant {
+                    tracing::warn!(%processor, table, path, "{effect}");
+                } else {
+                    // No warning here, because the rule may be meant for another table.
+                    tracing::info!(%processor, table, path, "{effect}");
+                }
+            }
+        }
+        Notice::DuplicateIds(outbox) => tracing::warn!(
+            %processor,
+            outbox,
+            "different events have the same id, so a target or a consumer may drop them as repeats; unless they are \
+             repeats, set `columns.event_id` of the outbox processor to a unique field or to null"
+        ),
+        Notice::NullValue(outbox) => tracing::warn!(
+            %processor,
+            outbox,
+            "an event has a null payload, so its record is a tombstone; a later UPDATE of the row is not sent. Remedy: \
+             write the payload in the INSERT, or set `tombstone_on_empty: true` of the outbox processor if tombstones are meant"
+        ),
+    }
+}

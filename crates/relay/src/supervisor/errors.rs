@@ -1,0 +1,148 @@
+//! The errors that end a session or a whole pipeline.
+
+use std::path::Path;
+
+use tailpost_core::report::diagnosis::Diagnosis;
+use tailpost_core::report::error_text::error_chain;
+use tailpost_core::report::shell::quote_for_shell;
+use tailpost_core::status::PipelinePart;
+use tailpost_sinks::SinkError;
+use tailpost_sources::SourceError;
+use tailpost_stores::checkpoints::CheckpointError;
+use tokio::task::JoinError;
+
+use crate::relay::HaltError;
+
+/// Why a pipeline ended.
+#[derive(Debug, thiserror::Error)]
+pub enum PipelineError {
+    #[error(transparent)]
+    Source(#[from] SourceError),
+    #[error(transparent)]
+    Sink(#[from] SinkError),
+    #[error(transparent)]
+    Checkpoint(#[from] CheckpointError),
+    #[error(transparent)]
+    Halted(#[from] HaltError),
+    #[error(
+        "the process was suspended for {seconds} s during its shutdown; unacknowledged events are sent again at the \
+         next start"
+    )]
+    Suspended { seconds: u64 },
+    #[error("fewer than {size} of {of} sinks acknowledged a batch of events, and `commit_policy` requires that many")]
+    NoQuorum { size: usize, of: usize },
+    #[error("a task of the pipeline failed; this is a bug in tailpost")]
+    Task(#[from] JoinError),
+}
+
+impl PipelineError {
+    /// The line for the log and the status. It has no data of an event, so it says where to see the event of a halt.
+    pub(super) fn describe_for_operator(&self, pipeline: &str, state_dir: &Path) -> String {
+        let halt = match self {
+            Self::Halted(halt) if !halt.is_setup_error() => halt,
+            _ => return Diagnosis::from_message(error_chain(self)).to_string(),
+        };
+        let folder = std::path::absolute(state_dir).unwrap_or_else(|_| state_dir.to_owned());
+        let folder = format!("--state-dir {}", quote_for_shell(&folder.to_string_lossy()));
+        let (sink, cause) = match halt {
+            HaltError::Of { id, source } => (format!(" --sink {}", quote_for_shell(id)), &**source),
+            _ => (String::new(), halt),
+        };
+        let position = halt.position_if_dead_letter_helps();
+        let is_in_log = !position.as_ref().is_some_and(|at| at.starts_with("backfill-"));
+        let hint = is_in_log.then(|| format!("`tailpost tail --pending {pipeline} {folder}{sink}` shows the event"));
+        let way_out = position.map(|at| {
+            let command = format!("tailpost give-up --stopped {pipeline} '{at}' {folder}");
+            match cause {
+                HaltError::Process { error } if error.has_lost_unmaskable_value() => format!(
+                    "correcting the mask loses nothing; `{command}` puts the event aside, but loses that value unless \
+                     a table or a kept log has it"
+                ),
+                _ if sink.is_empty() => format!("`{command}` puts it aside"),
+                HaltError::Rejected { .. } => {
+                    format!("`{command}{sink}` puts it aside (without --sink if other sinks refuse it too)")
+                }
+                _ => format!("`{command}` puts it aside (with{sink} if the other sinks take it)"),
+            }
+        });
+        Diagnosis::from_message(error_chain(self))
+            .with_added_remedy(hint)
+            .with_added_remedy(way_out)
+            .to_string()
+    }
+
+    /// Whether a later start may work once a server, a right or a setting is mended. False for a gap, an event, a foreign
+    /// checkpoint and a fence, about which a person must decide.
+    pub fn allows_automatic_restart(&self) -> bool {
+        match self {
+            Self::Source(error) => error.fault().is_setup,
+            Self::Sink(error) => error.is_setup_error(),
+            Self::Checkpoint(error) => error.is_setup_error(),
+            Self::Halted(error) => error.is_setup_error(),
+            Self::Suspended { .. } | Self::NoQuorum { .. } | Self::Task(_) => true,
+        }
+    }
+}
+
+/// An error that ends a session. A new session may recover from it.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum SessionError {
+    #[error(transparent)]
+    Sink(#[from] SinkError),
+    #[error(transparent)]
+    Checkpoint(#[from] CheckpointError),
+    #[error(transparent)]
+    Source(#[from] SourceError),
+    #[error("the process was suspended for {seconds} s, so another instance may have taken over")]
+    Suspended { seconds: u64 },
+    #[error("fewer than {size} of {of} sinks acknowledged a batch of events, and `commit_policy` requires that many")]
+    NoQuorum { size: usize, of: usize },
+}
+
+impl SessionError {
+    pub(super) fn is_transient(&self) -> bool {
+        match self {
+            Self::Sink(error) => error.is_transient(),
+            Self::Checkpoint(error) => error.is_transient() || error.is_fenced(),
+            Self::Source(_) | Self::Suspended { .. } | Self::NoQuorum { .. } => true,
+        }
+    }
+
+    /// Whether a stopping pipeline still counts as cleanly stopped after this error. It does if the next start or
+    /// another instance will send the remaining events. A checkpoint that cannot be saved needs an operator.
+    pub(super) fn allows_clean_stop(&self) -> bool {
+        match self {
+            Self::Sink(error) => error.is_transient(),
+            Self::Checkpoint(error) => error.is_fenced(),
+            Self::Source(_) | Self::Suspended { .. } | Self::NoQuorum { .. } => true,
+        }
+    }
+
+    pub(super) fn is_fenced(&self) -> bool {
+        match self {
+            Self::Sink(error) => error.is_fenced(),
+            Self::Checkpoint(error) => error.is_fenced(),
+            Self::Source(_) | Self::Suspended { .. } | Self::NoQuorum { .. } => false,
+        }
+    }
+
+    pub(super) fn failed_component(&self) -> PipelinePart {
+        match self {
+            Self::Sink(_) | Self::NoQuorum { .. } => PipelinePart::Sink,
+            Self::Checkpoint(_) => PipelinePart::Checkpoint,
+            Self::Source(_) | Self::Suspended { .. } => PipelinePart::Pipeline,
+        }
+    }
+}
+
+impl From<SessionError> for PipelineError {
+    fn from(error: SessionError) -> Self {
+        match error {
+            SessionError::Sink(error) => Self::Sink(error),
+            SessionError::Checkpoint(error) => Self::Checkpoint(error),
+            SessionError::Source(error) => Self::Source(error),
+            SessionError::Suspended { seconds } => Self::Suspended { seconds },
+            SessionError::NoQuorum { size, of } => Self::NoQuorum { size, of },
+        }
+    }
+}

@@ -1,0 +1,91 @@
+//! Keeps over a restart which events a replica of a target lacks, and which a fail-over or a changed schema id has lost.
+
+use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use tailpost_config::{Pipeline, QueueTarget, RedisTopology};
+use tailpost_core::status::{PipelineStatus, TargetLoss, TargetLossState, TargetLossStore};
+use tailpost_stores::marks::{OneLineStateFile, StateFileKind};
+
+use super::PipelineSink;
+
+const SAVE_EVERY: Duration = Duration::from_millis(500);
+
+/// Saves once more when it is dropped.
+pub(super) struct TargetLossNote {
+    note: Mutex<OneLineStateFile>,
+    is_failing: AtomicBool,
+    /// The sinks that watch their target's replicas, or their schemas' ids.
+    sinks: Vec<Arc<PipelineStatus>>,
+}
+
+impl TargetLossNote {
+    /// Gives the sinks what an earlier process has saved. `None` if no sink can notice a loss.
+    pub(super) fn restore(pipeline: &Pipeline, state_dir: &Path, status: &Arc<PipelineStatus>) -> Option<Arc<Self>> {
+        let sinks: Vec<_> = PipelineSink::all_from_pipeline(pipeline, status)
+            .iter()
+            .filter(|sink| has_sentinels(&sink.pipeline) || sink.pipeline.sink.encoding().is_set())
+            .map(|sink| Arc::clone(&sink.status))
+            .collect();
+        let first = sinks.first()?;
+        let note = OneLineStateFile::new(state_dir, &pipeline.name, StateFileKind::Failover);
+        let saved = note.read_json_or_default::<Vec<TargetLossState>>();
+        if saved.is_err() {
+            for sink in &sinks {
+                sink.report_data_lost_by_target(TargetLoss::UnreadableNote {
+                    file: note.path.display().to_string(),
+                });
+            }
+        }
+        for state in saved.unwrap_or_default() {
+            // An edit may have renamed the sink.
+            let sink = sinks.iter().find(|sink| *sink.sink == *state.sink).unwrap_or(first);
+            sink.restore_loss_state(state);
+        }
+        let store = Arc::new(Self {
+            note: Mutex::new(note),
+            is_failing: AtomicBool::new(false),
+            sinks,
+        });
+        for sink in &store.sinks {
+            sink.set_loss_store(Arc::<Self>::downgrade(&store));
+        }
+        Some(store)
+    }
+
+    /// Never returns.
+    pub(super) async fn save_periodically(self: Arc<Self>) {
+        loop {
+            tokio::time::sleep(SAVE_EVERY).await;
+            self.save();
+        }
+    }
+}
+
+impl TargetLossStore for TargetLossNote {
+    fn save(&self) {
+        let note = self.note.lock().unwrap_or_else(PoisonError::into_inner);
+        let states: Vec<_> = self.sinks.iter().filter_map(|sink| sink.loss_state()).collect();
+        let failure = note.write_json(&states).err().filter(|_| !states.is_empty());
+        if let (false, Some(error)) = (self.is_failing.swap(failure.is_some(), Ordering::Relaxed), failure) {
+            tracing::warn!(
+                %error,
+                file = %note.path.display(),
+                "cannot save that the target may lack events, so a restart forgets it. Remedy: make the file writable"
+            );
+        }
+    }
+}
+
+impl Drop for TargetLossNote {
+    fn drop(&mut self) {
+        self.save();
+    }
+}
+
+fn has_sentinels(pipeline: &Pipeline) -> bool {
+    matches!(pipeline.sink.queue_target(), Some(QueueTarget::Redis(redis))
+        if matches!(redis.topology, RedisTopology::Sentinel(_)) && !redis.exactly_once)
+}

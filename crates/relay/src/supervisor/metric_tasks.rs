@@ -1,0 +1,154 @@
+//! Background tasks that count stored dead letters and outbox rows.
+//!
+//! Dead letters are counted at the start, and again while some are open. Any other count follows a metrics scrape, so an
+//! unmonitored process queries no server. If a count fails, its metric is absent and nothing else is affected.
+
+use std::error::Error;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tailpost_config::{Pipeline, SourceConfig};
+use tailpost_core::report::error_text::error_chain;
+use tailpost_core::report::shell::pipeline_arguments;
+use tailpost_core::status::{DeadLetterCounts, PipelineStatus, State};
+use tailpost_sources::database;
+use tailpost_stores::dead_letters::DeadLetterCounter;
+use tokio::sync::watch;
+use tokio::task::{JoinSet, spawn_blocking};
+use tokio::time::{sleep, timeout};
+use tracing::Instrument;
+
+/// Minimum time between two counts of a local file. `REMOTE_PACE` applies to counts that query a server.
+const LOCAL_PACE: Duration = Duration::from_secs(1);
+const REMOTE_PACE: Duration = Duration::from_secs(30);
+
+/// Starts the counting tasks. They run until the set is shut down.
+pub(super) fn start_metric_tasks(
+    pipeline: &Pipeline,
+    file: &Path,
+    state_dir: &Path,
+    status: &Arc<PipelineStatus>,
+) -> JoinSet<()> {
+    let mut tasks = JoinSet::new();
+    let given_up = || DeadLetterCounter::for_given_up_events_file(&pipeline.name, state_dir);
+    if let Some(counter) = given_up() {
+        tasks.spawn(warn_of_given_up_events(counter, pipeline_arguments(file, state_dir)).in_current_span());
+    }
+    let stores = Vec::from_iter(
+        DeadLetterCounter::new(pipeline, state_dir)
+            .into_iter()
+            .chain(given_up()),
+    );
+    if !stores.is_empty() {
+        tasks.spawn(count_dead_letters(stores, MetricTaskState::new(status)).in_current_span());
+    }
+    if pipeline.source.selects_outbox_tables() {
+        tasks.spawn(measure_outbox_tables(pipeline.source.clone(), MetricTaskState::new(status)).in_current_span());
+    }
+    tasks
+}
+
+async fn warn_of_given_up_events(mut counter: DeadLetterCounter, arguments: String) {
+    if let Ok(Ok(counts)) = spawn_blocking(move || counter.count()).await
+        && counts.open > 0
+    {
+        tracing::warn!(
+            count = counts.open,
+            "given-up events wait in the state folder. Remedy: send them with `tailpost dlq replay {arguments} --given-up --all`"
+        );
+    }
+}
+
+/// The counters of this process lack the dead letters of earlier runs and of other instances.
+async fn count_dead_letters(mut stores: Vec<DeadLetterCounter>, mut counter: MetricTaskState) {
+    let are_all_remote = stores.iter().all(DeadLetterCounter::is_remote);
+    // The number of stream starts at which no letter was open. A later start may follow another instance's run.
+    let mut none_open_at = None;
+    loop {
+        let is_due = |status: &PipelineStatus| none_open_at != Some(status.stream_start_count());
+        while !(may_count(&counter.status.state(), are_all_remote) && is_due(&counter.status)) {
+            let patience = if is_due(&counter.status) {
+                LOCAL_PACE
+            } else {
+                REMOTE_PACE
+            };
+            if timeout(patience, counter.wait_for_scrape(are_all_remote)).await == Ok(true) {
+                break;
+            }
+        }
+        let starts = counter.status.stream_start_count();
+        let is_stand_by = matches!(counter.status.state(), State::StandBy { .. });
+        let asks_servers = !is_stand_by && stores.iter().any(DeadLetterCounter::is_remote);
+        let counting = spawn_blocking(move || {
+            let chosen = stores.iter_mut().filter(|store| asks_servers || !store.is_remote());
+            let counts: Result<Vec<_>, _> = chosen.map(DeadLetterCounter::count).collect();
+            (counts, stores)
+        });
+        let Ok((counted, same)) = counting.await else { return };
+        stores = same;
+        let letters = counter
+            .ok_or_log_once("dead letters", counted)
+            .map(|counts| DeadLetterCounts {
+                open: counts.iter().map(|count| count.open).sum(),
+                replayed: counts.iter().map(|count| count.replayed).sum(),
+            });
+        none_open_at = letters.filter(|letters| letters.open == 0).map(|_| starts);
+        counter.status.set_dead_letter_counts(letters);
+        sleep(if asks_servers { REMOTE_PACE } else { LOCAL_PACE }).await;
+    }
+}
+
+async fn measure_outbox_tables(source: SourceConfig, mut counter: MetricTaskState) {
+    let is_remote = true;
+    while counter.wait_for_scrape(is_remote).await {
+        let measured = database::of(&source).fetch_outbox_sizes().await;
+        let sizes = counter.ok_or_log_once("outbox rows", measured);
+        counter.status.set_outbox_sizes(sizes.unwrap_or_default());
+        sleep(REMOTE_PACE).await;
+    }
+}
+
+/// A stand-by counts only in its own files, and leaves the servers to the active instance.
+fn may_count(state: &State, is_remote: bool) -> bool {
+    match state {
+        State::Starting => false,
+        State::StandBy { .. } => !is_remote,
+        _ => true,
+    }
+}
+
+/// State that each counting task needs.
+struct MetricTaskState {
+    status: Arc<PipelineStatus>,
+    scrapes: watch::Receiver<()>,
+    is_failing: bool,
+}
+
+impl MetricTaskState {
+    fn new(status: &Arc<PipelineStatus>) -> Self {
+        Self {
+            status: Arc::clone(status),
+            scrapes: status.subscribe_to_scrapes(),
+            is_failing: false,
+        }
+    }
+
+    /// Waits for the next metrics scrape at which this instance may count. Cancel safe.
+    async fn wait_for_scrape(&mut self, is_remote: bool) -> bool {
+        while self.scrapes.changed().await.is_ok() {
+            if may_count(&self.status.state(), is_remote) {
+                return true;
+            }
+        }
+        false
+    }
+
+    /// Logs the first of several failures in a row.
+    fn ok_or_log_once<T>(&mut self, what: &str, result: Result<T, impl Error>) -> Option<T> {
+        if let (false, Err(error)) = (std::mem::replace(&mut self.is_failing, result.is_err()), &result) {
+            tracing::info!(cause = %error_chain(error), "cannot count {what}; events are not affected");
+        }
+        result.ok()
+    }
+}

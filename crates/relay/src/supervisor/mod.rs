@@ -1,0 +1,281 @@
+//! Supervises a pipeline: reconnects a failed source, recreates a failed sink, and stops on errors that a retry cannot
+//! fix.
+//!
+//! A failed source resumes after the last batch that it handed over. The in-flight window stays, so nothing is sent
+//! twice. A failed sink ends the *session*: relay, source and checkpoint saver end together, and the next session
+//! starts at the last acknowledged position. The checkpoint store outlives all sessions, and so does its lock, which
+//! keeps other processes out.
+
+mod claim;
+mod clean_stop;
+mod connect;
+mod errors;
+mod give_up;
+mod loss_note;
+mod metric_tasks;
+mod parts;
+mod pipeline_sink;
+mod relays;
+mod saver;
+mod session;
+mod several_sinks;
+#[cfg(test)]
+mod tests;
+mod upkeep;
+pub mod without_checkpoint;
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use clean_stop::CleanStopMarker;
+use connect::report_restart;
+pub use errors::PipelineError;
+use errors::SessionError;
+pub use parts::PartsFactory;
+use parts::PipelineParts;
+use pipeline_sink::PipelineSink;
+pub use pipeline_sink::new_pipeline_status;
+use session::SessionCarryOver;
+pub use several_sinks::sink_progress::SinkIndex;
+use tailpost_clients::backoff::Backoff;
+use tailpost_config::{OnFenced, Pipeline};
+use tailpost_core::report::error_text::error_chain;
+use tailpost_core::status::{PipelineStatus, RequiredAccess, SourceStatus, State};
+use tailpost_sources::{GivenFlag, ReadAhead, RecoveryOverride};
+use tailpost_stores::audit::AuditHandle;
+use tailpost_stores::checkpoints::CheckpointStore;
+use tailpost_stores::dead_letters::notifier::WebhookNotifier;
+use tokio::time::sleep;
+use tokio_util::sync::CancellationToken;
+use tracing::Instrument;
+use upkeep::MaintenanceTasks;
+
+use crate::relay::{RefusalSearchProgress, RefusalSearchState};
+
+/// How long an instance stands by after it was fenced twice in a row, so that the other instance can work.
+const FENCED_WAIT: Duration = Duration::from_secs(30);
+
+/// Options for running a pipeline.
+#[derive(Debug, Clone)]
+pub struct RunOptions {
+    pub state_dir: PathBuf,
+    /// Stop at the position where the database's log ended when the pipeline started.
+    pub once: bool,
+    /// Keep no state, and follow the database through its resets.
+    pub dev: bool,
+    /// The recovery flag on the command line.
+    pub flag: Option<GivenFlag>,
+    /// The recovery flag that applies to this start. It is `Nothing` once an earlier start in this process has read the log.
+    pub recovery: RecoveryOverride,
+    /// The names of all pipelines that the process has files for.
+    pub neighbours: Arc<[String]>,
+    pub read_ahead: ReadAhead,
+}
+
+/// Runs one pipeline until it is stopped or cannot continue. Remedies name its `file`.
+///
+/// # Errors
+/// A failure that needs an operator. It is already logged and recorded in `status`.
+pub async fn run(
+    pipeline: Pipeline,
+    file: PathBuf,
+    options: RunOptions,
+    status: Arc<PipelineStatus>,
+    stop: CancellationToken,
+) -> Result<(), PipelineError> {
+    let span = tracing::info_span!("pipeline", name = pipeline.name, tenant = pipeline.tenant);
+    if !options.once {
+        status.allow_waiting_for_access();
+    }
+    let audit = span.in_scope(|| AuditHandle::start(&pipeline, &options.state_dir, &status));
+    let mut metric_tasks =
+        span.in_scope(|| metric_tasks::start_metric_tasks(&pipeline, &file, &options.state_dir, &status));
+    let mut maintenance = span.in_scope(|| MaintenanceTasks::start(&pipeline, &file, &options, &status));
+    let clean_stop = CleanStopMarker::record_run_start(&pipeline, &options.state_dir, &status);
+    let sinks = PipelineSink::all_from_pipeline(&pipeline, &status);
+    let parts = PipelineParts::new(&pipeline, &sinks, file, options.clone(), &mut maintenance);
+    let audit_ended = audit.wait_for_writer_exit();
+    let supervisor = Supervisor {
+        parts: Arc::new(parts),
+        pipeline,
+        sinks,
+        once: options.once,
+        recovery: options.recovery,
+        audit,
+        status: Arc::clone(&status),
+        stop: stop.clone(),
+    };
+    let notifier = span.in_scope(|| WebhookNotifier::start(&supervisor.pipeline, &status));
+    let result = supervisor.run().instrument(span.clone()).await;
+    metric_tasks.shutdown().await;
+    if options.once && result.is_ok() {
+        stop.run_until_cancelled(maintenance.finish_pending_work().instrument(span.clone()))
+            .await;
+    }
+    maintenance.shutdown().await;
+    audit_ended.instrument(span.clone()).await;
+    if let Some(notifier) = notifier {
+        notifier.close().instrument(span.clone()).await;
+    }
+    let _entered = span.enter();
+    if let (Ok(()), Some(clean_stop)) = (&result, clean_stop) {
+        clean_stop.record_clean_stop_if_drained(&status);
+    }
+    let failure = result.as_ref().err();
+    report_end(
+        &status,
+        failure.map(|error| error.describe_for_operator(&status.name, &options.state_dir)),
+    );
+    result
+}
+
+/// Shows in the log and in the status that the pipeline has stopped, or has failed for this reason.
+pub fn report_end(status: &PipelineStatus, failure: Option<String>) {
+    if let Some(reason) = failure {
+        tracing::error!(error = %reason, "pipeline failed and has stopped");
+        return status.enter_state(State::Failed { reason });
+    }
+    status.enter_state(State::Stopped);
+    let totals = status.snapshot().totals;
+    let dead_lettered: u64 = totals.dead_lettered.values().sum();
+    tracing::info!(
+        published = totals.published,
+        skipped = totals.skipped.total(),
+        dead_lettered,
+        "pipeline stopped"
+    );
+}
+
+/// Runs the sessions of one pipeline, one after another.
+pub(crate) struct Supervisor<P> {
+    pub(crate) parts: Arc<P>,
+    pub(crate) pipeline: Pipeline,
+    /// The pipeline's sinks, the leading sink first. Never empty.
+    pub(crate) sinks: Vec<PipelineSink>,
+    /// Stop at the position where the database's log ended when the pipeline started.
+    pub(crate) once: bool,
+    pub(crate) recovery: RecoveryOverride,
+    pub(crate) audit: AuditHandle,
+    pub(crate) status: Arc<PipelineStatus>,
+    pub(crate) stop: CancellationToken,
+}
+
+impl<P: PartsFactory> Supervisor<P> {
+    /// Runs sessions until the pipeline is stopped or cannot continue.
+    pub(crate) async fn run(self) -> Result<(), PipelineError> {
+        let mut carry_over = self.open_checkpoint_store().await?;
+        let mut backoff = Backoff::new(self.pipeline.restart);
+        let mut fenced_before = false;
+        let mut searches = RefusalSearchProgress::new(self.sinks.len());
+        loop {
+            let settled = self.status.snapshot().totals.finished_event_count();
+            let from = carry_over.from.clone();
+            let search_state = carry_over.search_state.clone();
+            let (next, error) = self.run_session(carry_over).await?;
+            carry_over = next;
+            let error = match error {
+                None => return Ok(()),
+                Some(error) if self.should_restart_session(&error) && !self.stop.is_cancelled() => error,
+                // Treat this failure like an expired drain timeout.
+                Some(error) if error.allows_clean_stop() => {
+                    tracing::warn!(
+                        error = %error_chain(&error),
+                        "the pipeline failed while it was stopping; unacknowledged events are sent again at the next \
+                         start"
+                    );
+                    return Ok(());
+                }
+                Some(error) => return Err(error.into()),
+            };
+            // With several sinks, only a new position is progress: the healthy sinks settle the same events again in
+            // each session.
+            let has_moved = self.sinks.len() == 1 || carry_over.from != from;
+            if has_moved && self.status.snapshot().totals.finished_event_count() > settled {
+                backoff.reset();
+                searches = RefusalSearchProgress::new(self.sinks.len());
+                fenced_before = false;
+            }
+            if searches.update_if_any_search_advanced(&carry_over.search_state) {
+                backoff.reset();
+            }
+            for ((configured, now), before) in self.sinks.iter().zip(&carry_over.search_state).zip(&search_state) {
+                self.sink_span(configured).in_scope(|| now.log_progress(before));
+            }
+            // One fencing can come from a transaction that took too long. A second in a row means that another instance
+            // is running.
+            let fenced = error.is_fenced();
+            if fenced && fenced_before {
+                if self
+                    .pipeline
+                    .sink
+                    .as_kafka()
+                    .is_some_and(|kafka| kafka.on_fenced == OnFenced::Stop)
+                {
+                    return Err(error.into());
+                }
+                SourceStatus::new(Arc::clone(&self.status)).enter_stand_by(error_chain(&error));
+                self.sleep_unless_stopped(FENCED_WAIT).await;
+            } else {
+                let wait = backoff.next_delay();
+                report_restart(&self.status, error.failed_component(), &error_chain(&error), wait);
+                self.sleep_unless_stopped(wait).await;
+            }
+            fenced_before = fenced;
+            if self.stop.is_cancelled() {
+                return Ok(());
+            }
+        }
+    }
+
+    /// Whether a new session follows this error.
+    fn should_restart_session(&self, error: &SessionError) -> bool {
+        match error {
+            SessionError::Checkpoint(error) if error.is_auth_or_certificate_error() => self
+                .status
+                .record_denial_if_allowed_to_wait(RequiredAccess::Checkpoint, &error_chain(error)),
+            error => error.is_transient(),
+        }
+    }
+
+    /// Opens the checkpoint store. A shared checkpoint is read later, by the claim of each session.
+    async fn open_checkpoint_store(&self) -> Result<SessionCarryOver<P::Store>, PipelineError> {
+        let mut store = self.parts.open_checkpoint_store()?;
+        if !self.pipeline.labels.is_empty() || !self.pipeline.annotations.is_empty() {
+            let labels = &self.pipeline.labels;
+            let annotations = &self.pipeline.annotations;
+            tracing::info!(?labels, ?annotations, "pipeline starting");
+        }
+        let from = if store.is_shared() { None } else { store.load().await? };
+        if !store.is_shared() {
+            self.report_loaded_checkpoint(from.as_ref(), &mut store);
+        }
+        Ok(SessionCarryOver {
+            store,
+            from,
+            recovery: self.recovery,
+            search_state: self.initial_refusal_search_states(),
+            unsettled: None,
+        })
+    }
+
+    /// The tracing span that adds the sink's id to log lines, if the pipeline has several sinks.
+    pub(crate) fn sink_span(&self, configured: &PipelineSink) -> tracing::Span {
+        match self.sinks.len() {
+            1 => tracing::Span::current(),
+            _ => tracing::info_span!("sink", id = configured.pipeline.sink.id()),
+        }
+    }
+
+    pub(crate) fn initial_refusal_search_states(&self) -> Vec<RefusalSearchState> {
+        self.sinks.iter().map(|_| RefusalSearchState::default()).collect()
+    }
+
+    async fn sleep_unless_stopped(&self, wait: Duration) {
+        tokio::select! {
+            biased; // a stop request ends the wait
+            () = self.stop.cancelled() => {}
+            () = sleep(wait) => {}
+        }
+    }
+}

@@ -1,0 +1,163 @@
+//! The simulated brokers.
+//!
+//! A batch that is in flight when its producer ends may still arrive. With transactions, records count when their commit
+//! arrives, and only if their producer was the last to claim the transactional id.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use tailpost_core::delivery::{DeliveryErrorKind, RecordFault};
+use tailpost_sinks::{KafkaSinkError, SinkError};
+
+use super::delivery::{BatchFate, CommitFate, Delivery, Item};
+use super::log::Kind;
+use super::producer::Producer;
+use super::world::{ProcessId, World};
+
+/// The simulated brokers and their producers.
+#[derive(Debug, Default)]
+pub(super) struct Broker {
+    pub(super) producers: BTreeMap<u64, Producer>,
+    pub(super) made: u64,
+    /// Number of times the transactional id was claimed or revoked.
+    pub(super) epoch: u64,
+}
+
+impl Broker {
+    pub(super) fn get(&mut self, producer: u64) -> &mut Producer {
+        self.producers.get_mut(&producer).unwrap()
+    }
+
+    pub(super) fn process(&self, producer: u64) -> ProcessId {
+        self.producers[&producer].process
+    }
+}
+
+impl World {
+    /// Claims the transactional id. This fences older producers and aborts their open transactions.
+    pub(super) fn claim(&mut self, producer: u64) {
+        let Producer {
+            process, connections, ..
+        } = *self.broker.get(producer);
+        if !self.server.had_lock(process, connections) {
+            self.violate("a session claims that never had the source's lock".to_owned());
+        }
+        self.broker.epoch += 1;
+        let epoch = self.broker.epoch;
+        self.broker.get(producer).epoch = epoch;
+    }
+
+    pub(super) fn broker_loses(&mut self, process: ProcessId) {
+        let producers = self.broker.producers.iter();
+        let lost: Vec<u64> = producers
+            .filter(|(_, producer)| producer.process == process)
+            .map(|(number, _)| *number)
+            .collect();
+        lost.into_iter().for_each(|producer| self.close(producer));
+    }
+
+    pub(super) fn arrive(&mut self, producer: u64, partition: usize, items: Vec<Item>, fate: BatchFate) {
+        let once = self.is_exactly_once();
+        let state = self.broker.get(producer);
+        let (process, closed) = (state.process, state.closed);
+        if closed == Some(false) {
+            return;
+        }
+        let fenced = once && state.epoch != self.broker.epoch;
+        let fate = if fenced { BatchFate::Fenced } else { fate };
+        let numbers: Vec<usize> = items.iter().map(|item| item.number).collect();
+        match fate {
+            BatchFate::Lost | BatchFate::Fenced | BatchFate::Refused { .. } => {
+                self.note(format_args!("{numbers:?}: {fate:?}"));
+            }
+            // An in-flight batch still arrives after its process has died.
+            _ if self.is_dead(process) => self.note(format_args!("{numbers:?}: {fate:?}, from the dead")),
+            _ if !self.step(process, format_args!("{numbers:?}: {fate:?}")) => return,
+            _ => {}
+        }
+        if !matches!(fate, BatchFate::Lost | BatchFate::Fenced | BatchFate::Refused { .. }) {
+            if once {
+                self.broker.get(producer).uncommitted.extend(&items);
+            } else {
+                self.append(&items);
+            }
+        }
+        let log = Arc::clone(&self.log);
+        let result = |item: &Item| match fate {
+            BatchFate::Delivered => None,
+            BatchFate::DeliveredAndFailed | BatchFate::Lost => Some(DeliveryErrorKind::Unavailable),
+            BatchFate::Fenced => Some(DeliveryErrorKind::Fenced),
+            BatchFate::Refused { told: true } if log.changes()[item.number].kind != Kind::Refused => {
+                Some(DeliveryErrorKind::Unavailable)
+            }
+            BatchFate::Refused { .. } => Some(DeliveryErrorKind::Record(RecordFault::Refused)),
+        };
+        let items = items.into_iter().map(|item| (item, result(&item))).collect();
+        let after = self.delay();
+        self.deliver(
+            after,
+            Delivery::Answer {
+                producer,
+                partition,
+                items,
+            },
+        );
+    }
+
+    fn append(&mut self, items: &[Item]) {
+        let once = self.is_exactly_once();
+        for item in items {
+            let log = Arc::clone(&self.log);
+            if let Err(broken) = self.rules.durable(&log, item.number, item.topic, once) {
+                self.violate(broken);
+            }
+        }
+    }
+
+    pub(super) fn commit_arrives(&mut self, producer: u64, fate: CommitFate) {
+        let state = self.broker.get(producer);
+        let (process, epoch) = (state.process, state.epoch);
+        if state.closed == Some(false) {
+            return;
+        }
+        let Some((_, position)) = state.commit.clone() else {
+            return;
+        };
+        let result = match fate {
+            _ if epoch != self.broker.epoch => Err(fenced()),
+            CommitFate::Aborted => Err(aborted("aborted")),
+            CommitFate::Unknown { done: false } => Err(aborted("unknown")),
+            CommitFate::Done | CommitFate::Unknown { done: true } => {
+                if self.is_dead(process) {
+                    self.note(format_args!("commit of {position}, from the dead"));
+                } else if !self.step(process, format_args!("commit {position}")) {
+                    return;
+                }
+                let mut items = std::mem::take(&mut self.broker.get(producer).uncommitted);
+                items.sort_by_key(|item| item.seq);
+                self.append(&items);
+                self.make_saved(&position);
+                match fate {
+                    CommitFate::Done => Ok(()),
+                    _ => Err(aborted("unknown")),
+                }
+            }
+        };
+        let after = self.delay();
+        self.deliver(after, Delivery::CommitAnswered { producer, result });
+    }
+}
+
+pub(super) fn aborted(reason: &str) -> SinkError {
+    SinkError::Kafka(KafkaSinkError::Transaction {
+        action: "commit",
+        reason: reason.to_owned(),
+    })
+}
+
+fn fenced() -> SinkError {
+    SinkError::Kafka(KafkaSinkError::Fenced {
+        transactional_id: "x".to_owned(),
+        reason: "simulated".to_owned(),
+    })
+}

@@ -1,0 +1,51 @@
+//! Runs a pipeline that saves no position, for the readers beside the real pipeline.
+
+use std::sync::Arc;
+
+use tailpost_config::Pipeline;
+use tailpost_core::position::Position;
+use tailpost_core::status::PipelineStatus;
+use tailpost_sources::RecoveryOverride;
+use tailpost_stores::audit::AuditHandle;
+use tailpost_stores::checkpoints::{CheckpointError, CheckpointStore};
+use tokio_util::sync::CancellationToken;
+
+use super::parts::PartsFactory;
+use super::pipeline_sink::PipelineSink;
+use super::{PipelineError, Supervisor};
+
+/// Runs a pipeline that has no audit log, and whose parts store no position. With `once`, it ends at the end of the log.
+pub async fn run_without_checkpoint(
+    parts: impl PartsFactory<Store = NullCheckpointStore>,
+    pipeline: Pipeline,
+    status: &Arc<PipelineStatus>,
+    once: bool,
+    stop: CancellationToken,
+) -> Result<(), PipelineError> {
+    let supervisor = Supervisor {
+        parts: Arc::new(parts),
+        sinks: PipelineSink::all_from_pipeline(&pipeline, status),
+        pipeline,
+        once,
+        recovery: RecoveryOverride::Nothing,
+        audit: AuditHandle::default(),
+        status: Arc::clone(status),
+        stop,
+    };
+    supervisor.run().await
+}
+
+/// A checkpoint store that stores nothing. It holds the position to start from, if there is one.
+pub struct NullCheckpointStore(pub Option<Position>);
+
+impl CheckpointStore for NullCheckpointStore {
+    const IS_DURABLE: bool = false;
+
+    async fn load(&mut self) -> Result<Option<Position>, CheckpointError> {
+        Ok(self.0.clone())
+    }
+
+    async fn save(&mut self, _position: &Position) -> Result<(), CheckpointError> {
+        Ok(())
+    }
+}

@@ -1,0 +1,37 @@
+//! The part of a checkpoint document that comes from the pipeline file.
+
+use tailpost_config::Pipeline;
+use tailpost_core::position::Position;
+
+use super::Document;
+
+/// The pipeline and source that a checkpoint belongs to.
+#[derive(Debug, Clone)]
+pub struct CheckpointOwner {
+    pub(super) pipeline: String,
+    pub(super) source: String,
+}
+
+impl CheckpointOwner {
+    pub fn new(pipeline: &str, source: &str) -> Self {
+        Self {
+            pipeline: pipeline.to_owned(),
+            source: source.to_owned(),
+        }
+    }
+
+    pub fn from_pipeline(pipeline: &Pipeline) -> Self {
+        Self::new(&pipeline.name, pipeline.source.id())
+    }
+
+    pub fn build_document(&self, position: &Position) -> Document {
+        Document::new(&self.pipeline, &self.source, position)
+    }
+
+    /// The document for a position that an operator set by hand, accepting that earlier events may be missing.
+    pub(super) fn build_document_for_manual_position(&self, position: &Position) -> Document {
+        let mut document = self.build_document(position);
+        document.gap_accepted = true;
+        document
+    }
+}

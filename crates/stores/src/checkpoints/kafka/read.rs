@@ -1,0 +1,355 @@
+//! Reads the last committed checkpoint of a pipeline from the checkpoint topic.
+//!
+//! A reader of committed records sees nothing after any producer's open transaction, so a plain read could return an
+//! old checkpoint. This module therefore first asks for the true end of the topic, and waits until all transactions
+//! before that end are decided.
+//!
+//! For the same reason, a partition without a leader does not count as empty. An earlier end than the known one is
+//! ignored, because a new leader may not know the partition's end yet (Kafka's KIP-207).
+//!
+//! The topic is read backwards in growing windows of offsets, since the checkpoint is near its end.
+
+use std::collections::HashMap;
+use std::ops::Range;
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+use rdkafka::ClientContext;
+use rdkafka::config::ClientConfig;
+use rdkafka::consumer::{BaseConsumer, Consumer, ConsumerContext};
+use rdkafka::error::{KafkaError, RDKafkaErrorCode};
+use rdkafka::topic_partition_list::{Offset, TopicPartitionList};
+use rdkafka::types::RDKafkaRespErr;
+use tailpost_clients::kafka::connection::client_config;
+use tailpost_clients::kafka::login::TokenRenewingClient;
+use tailpost_clients::kafka::metadata::repeat_until_advertised_broker_answers;
+use tailpost_clients::kafka::native::polling;
+use tailpost_clients::kafka::native::polling::{PollOutcome, PolledRecord};
+use tailpost_clients::kafka::provider::KafkaProvider;
+use tailpost_clients::kafka::remedies::{advice_for_rejection, explain_client_error};
+use tailpost_clients::kafka::wanted_security::explain_missing_answer;
+use tailpost_config as config;
+
+use super::KafkaStoreError;
+use super::record::PARTITION;
+
+const REQUEST: Duration = Duration::from_secs(10);
+/// How long to wait for open transactions in the checkpoint topic. The next session waits again.
+const STABLE: Duration = Duration::from_secs(15);
+const LOOK: Duration = Duration::from_millis(50);
+const POLL: Duration = Duration::from_millis(100);
+/// How long the next record of a window may take.
+const WINDOW: Duration = Duration::from_secs(60);
+/// The number of offsets in the first window that is read, and the factor by which each further window grows.
+const FIRST_WINDOW: i64 = 1000;
+const GROWTH: i64 = 8;
+/// The most keys that [`read_latest_values`] returns.
+const MOST_KEYS: usize = 10_000;
+
+/// The value of the last committed record with this key; `None` if there is no such record. This call blocks.
+pub(super) fn read_last_committed_value(
+    kafka: &config::KafkaConfig,
+    topic: &str,
+    key: &str,
+) -> Result<Option<Vec<u8>>, KafkaStoreError> {
+    let plain = create_consumer(kafka, topic, "read_uncommitted")?;
+    let (low, end) = query_watermarks(kafka, &plain, topic)?;
+    close_consumer(plain);
+    let committed = create_consumer(kafka, topic, "read_committed")?;
+    let stable = wait_for_stable_offset(kafka, &committed, topic, end);
+    let value = stable.and_then(|()| read_last_in_range(kafka, &committed, topic, key, low..end));
+    close_consumer(committed);
+    value
+}
+
+/// The value of the last record with this key, committed or not; `None` also if the topic is missing. This call blocks.
+pub(super) fn read_last_value_including_uncommitted(
+    kafka: &config::KafkaConfig,
+    topic: &str,
+    key: &str,
+) -> Result<Option<Vec<u8>>, KafkaStoreError> {
+    let plain = create_consumer(kafka, topic, "read_uncommitted")?;
+    let read = || {
+        if is_topic_missing(kafka, &plain, topic)? {
+            return Ok(None);
+        }
+        let (low, end) = query_watermarks(kafka, &plain, topic)?;
+        read_last_in_range(kafka, &plain, topic, key, low..end)
+    };
+    let value = read();
+    close_consumer(plain);
+    value
+}
+
+fn is_topic_missing(
+    kafka: &config::KafkaConfig,
+    reader: &CheckpointConsumer,
+    topic: &str,
+) -> Result<bool, KafkaStoreError> {
+    let metadata = reader.consumer().fetch_metadata(Some(topic), REQUEST);
+    let metadata = metadata.map_err(|error| to_store_error(kafka, topic, &error))?;
+    let error = metadata.topics().first().and_then(|topic| topic.error());
+    Ok(error == Some(RDKafkaRespErr::RD_KAFKA_RESP_ERR_UNKNOWN_TOPIC_OR_PART))
+}
+
+/// Passes on the records between these offsets, and returns the topic's end. A missing topic is empty. This call blocks.
+pub(crate) fn for_each_record(
+    kafka: &config::KafkaConfig,
+    topic: &str,
+    offsets: Range<i64>,
+    take: impl FnMut(PolledRecord),
+) -> Result<i64, KafkaStoreError> {
+    let plain = create_consumer(kafka, topic, "read_uncommitted")?;
+    let read = || {
+        if is_topic_missing(kafka, &plain, topic)? {
+            return Ok(0);
+        }
+        let (low, end) = query_watermarks(kafka, &plain, topic)?;
+        let (from, upto) = (low.max(offsets.start), end.min(offsets.end));
+        OffsetRange { from, upto }
+            .for_each_record(kafka, &plain, topic, take)
+            .map(|()| end)
+    };
+    let end = read();
+    close_consumer(plain);
+    end
+}
+
+/// The last committed value of each key, up to the first open transaction. This call blocks.
+pub(super) fn read_latest_values(kafka: &config::KafkaConfig, topic: &str) -> Result<Vec<Vec<u8>>, KafkaStoreError> {
+    let committed = create_consumer(kafka, topic, "read_committed")?;
+    let mut values = HashMap::new();
+    let read = query_watermarks(kafka, &committed, topic).and_then(|(from, upto)| {
+        OffsetRange { from, upto }.for_each_record(kafka, &committed, topic, |PolledRecord { key, value, .. }| {
+            if values.len() < MOST_KEYS || values.contains_key(&key) {
+                values.insert(key, value);
+            }
+        })
+    });
+    close_consumer(committed);
+    read.map(|()| values.into_values().flatten().collect())
+}
+
+/// Closes a consumer in the background, because closing takes a tenth of a second.
+fn close_consumer(reader: CheckpointConsumer) {
+    // If no thread can be started, the consumer is closed on this thread.
+    drop(std::thread::Builder::new().spawn(|| drop(reader)));
+}
+
+/// The value of the last record with this key that the reader sees between these offsets.
+fn read_last_in_range(
+    kafka: &config::KafkaConfig,
+    reader: &CheckpointConsumer,
+    topic: &str,
+    key: &str,
+    Range { start: low, end }: Range<i64>,
+) -> Result<Option<Vec<u8>>, KafkaStoreError> {
+    let (mut upto, mut size) = (end, FIRST_WINDOW);
+    while upto > low {
+        let from = upto.saturating_sub(size).max(low);
+        let mut last = None;
+        OffsetRange { from, upto }.for_each_record(
+            kafka,
+            reader,
+            topic,
+            |PolledRecord { key: found, value, .. }| {
+                if found.as_deref() == Some(key.as_bytes()) {
+                    last = Some(value);
+                }
+            },
+        )?;
+        if let Some(value) = last {
+            return Ok(value);
+        }
+        (upto, size) = (from, size.saturating_mul(GROWTH));
+    }
+    Ok(None)
+}
+
+/// Logs librdkafka's errors at debug level only. The failing call reports the problem, and the error level is for
+/// problems that a person must fix.
+struct QuietReadContext;
+
+impl ClientContext for QuietReadContext {
+    fn error(&self, error: KafkaError, reason: &str) {
+        tracing::debug!(error = %error, reason, "librdkafka reported an error while reading the checkpoint topic");
+    }
+}
+
+impl ConsumerContext for QuietReadContext {}
+
+type CheckpointConsumer = polling::PolledConsumer<QuietReadContext>;
+
+fn create_consumer(
+    kafka: &config::KafkaConfig,
+    topic: &str,
+    isolation: &str,
+) -> Result<CheckpointConsumer, KafkaStoreError> {
+    let mut settings: ClientConfig = client_config(kafka);
+    settings
+        // A consumer needs a group id to be assigned partitions. The group has no members and no offsets.
+        .set("group.id", "tailpost")
+        .set("isolation.level", isolation)
+        .set("enable.auto.commit", "false")
+        .set("allow.auto.create.topics", "false")
+        .set("enable.partition.eof", "true")
+        .set("auto.offset.reset", "earliest")
+        .set("queued.max.messages.kbytes", "8192")
+        // Keep this wait short: the end of the partition is only detected by a fetch that returns nothing.
+        .set("fetch.wait.max.ms", "5");
+    let made: BaseConsumer<_> =
+        settings
+            .create_with_context(QuietReadContext)
+            .map_err(|error| KafkaStoreError::Client {
+                reason: explain_client_error(&error, kafka),
+            })?;
+    let made = TokenRenewingClient::new(made, kafka);
+    repeat_until_advertised_broker_answers(|limit| made.fetch_metadata(Some(topic), limit));
+    CheckpointConsumer::new(made).ok_or_else(|| KafkaStoreError::Client {
+        reason: "the consumer has no group id".to_owned(),
+    })
+}
+
+/// The start and end offsets of the partition, as seen at the reader's isolation level.
+fn query_watermarks(
+    kafka: &config::KafkaConfig,
+    reader: &CheckpointConsumer,
+    topic: &str,
+) -> Result<(i64, i64), KafkaStoreError> {
+    let watermarks = reader.consumer().fetch_watermarks(topic, PARTITION, REQUEST);
+    watermarks.map_err(|error| to_store_error(kafka, topic, &error))
+}
+
+/// Waits until every transaction that began before `end` is committed or aborted.
+fn wait_for_stable_offset(
+    kafka: &config::KafkaConfig,
+    committed: &CheckpointConsumer,
+    topic: &str,
+    end: i64,
+) -> Result<(), KafkaStoreError> {
+    let deadline = Instant::now() + STABLE;
+    loop {
+        let (_, stable) = query_watermarks(kafka, committed, topic)?;
+        if stable >= end {
+            return Ok(());
+        }
+        if Instant::now() >= deadline {
+            return Err(KafkaStoreError::HeldBack {
+                topic: topic.to_owned(),
+                stable,
+                end,
+            });
+        }
+        sleep(LOOK);
+    }
+}
+
+/// A range of offsets, from `from` up to but excluding `upto`.
+struct OffsetRange {
+    from: i64,
+    upto: i64,
+}
+
+impl OffsetRange {
+    /// Passes on each record in the window.
+    fn for_each_record(
+        &self,
+        kafka: &config::KafkaConfig,
+        reader: &CheckpointConsumer,
+        topic: &str,
+        mut take: impl FnMut(PolledRecord),
+    ) -> Result<(), KafkaStoreError> {
+        if self.from >= self.upto {
+            return Ok(());
+        }
+        let mut assignment = TopicPartitionList::new();
+        let assigned = assignment
+            .add_partition_offset(topic, PARTITION, Offset::Offset(self.from))
+            .and_then(|()| reader.consumer().assign(&assignment));
+        assigned.map_err(|error| to_store_error(kafka, topic, &error))?;
+        let mut deadline = Instant::now() + WINDOW;
+        while Instant::now() < deadline {
+            match reader.poll(POLL) {
+                PollOutcome::Nothing => {}
+                // This case also covers a window whose remaining offsets hold only transaction markers.
+                PollOutcome::End { offset } if offset >= self.upto => return Ok(()),
+                PollOutcome::End { offset } => {
+                    tracing::debug!(
+                        topic,
+                        offset,
+                        upto = self.upto,
+                        "the checkpoint topic ended before the expected offset"
+                    );
+                }
+                PollOutcome::Record(record) if record.offset >= self.upto => return Ok(()),
+                PollOutcome::Record(record) => {
+                    take(record);
+                    deadline = Instant::now() + WINDOW;
+                }
+                // Ignore this error: the consumer group is not used.
+                PollOutcome::Failed(RDKafkaErrorCode::GroupAuthorizationFailed) => {}
+                PollOutcome::Failed(code) if is_transient(code) => {
+                    tracing::debug!(error = %code, topic, "temporary error while reading the checkpoint topic; retrying");
+                }
+                PollOutcome::Failed(code) => return Err(store_error_from_code(kafka, topic, code)),
+            }
+        }
+        Err(KafkaStoreError::Unavailable {
+            reason: format!(
+                "cannot read checkpoint topic `{topic}`: timed out after {} s",
+                WINDOW.as_secs()
+            ),
+        })
+    }
+}
+
+/// Whether librdkafka recovers from this error by itself.
+fn is_transient(code: RDKafkaErrorCode) -> bool {
+    use RDKafkaErrorCode as Code;
+    matches!(
+        code,
+        Code::BrokerTransportFailure | Code::AllBrokersDown | Code::OperationTimedOut | Code::Resolve
+    )
+}
+
+fn to_store_error(kafka: &config::KafkaConfig, topic: &str, error: &KafkaError) -> KafkaStoreError {
+    store_error_from_code(
+        kafka,
+        topic,
+        error.rdkafka_error_code().unwrap_or(RDKafkaErrorCode::Unknown),
+    )
+}
+
+fn store_error_from_code(kafka: &config::KafkaConfig, topic: &str, code: RDKafkaErrorCode) -> KafkaStoreError {
+    use RDKafkaErrorCode as Code;
+    match code {
+        Code::BrokerTransportFailure | Code::AllBrokersDown | Code::OperationTimedOut => KafkaStoreError::Unavailable {
+            reason: explain_missing_answer(kafka),
+        },
+        // librdkafka also reports a partition as unknown when the partition has no leader.
+        Code::UnknownTopicOrPartition
+        | Code::UnknownTopic
+        | Code::UnknownPartition
+        | Code::LeaderNotAvailable
+        | Code::NotLeaderForPartition => KafkaStoreError::Leaderless {
+            topic: topic.to_owned(),
+        },
+        Code::TopicAuthorizationFailed => KafkaStoreError::Refused {
+            text: format!(
+                "cannot read checkpoint topic `{topic}`: {code}. Remedy: allow the user to read it (ACL READ)"
+            ),
+        },
+        code => match advice_for_rejection(
+            code,
+            &kafka.transactional_id,
+            KafkaProvider::from_addresses(&kafka.brokers),
+        ) {
+            Some(remedy) => KafkaStoreError::Refused {
+                text: format!("cannot read checkpoint topic `{topic}`: {code}. Remedy: {remedy}"),
+            },
+            None => KafkaStoreError::Unavailable {
+                reason: format!("cannot read checkpoint topic `{topic}`: {code}"),
+            },
+        },
+    }
+}

@@ -1,0 +1,406 @@
+//! A note: the prints of some delivered rows, and the form in which they are stored.
+
+use std::collections::{HashMap, HashSet};
+use std::sync::Arc;
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use serde::{Deserialize, Serialize};
+use tailpost_config::{Pipeline, ProcessorConfig};
+use tailpost_core::receipt::{
+    DeliveryReceipt, PrintedTable, RowFingerprint, RowTimes, length_prefixed_parts, push_length_prefixed,
+};
+
+const VERSION: u32 = 1;
+/// A note takes no more rows from this size on, so that it fits a Kafka record.
+pub(super) const FULL_BYTES: usize = 256 << 10;
+/// About the size of a section without its rows.
+const SECTION_BYTES: usize = 256;
+/// A stored note counts as a multiple of this size. That also bounds the number of notes.
+pub(super) const BLOCK_BYTES: usize = 8 << 10;
+
+/// The name of a stored note. It holds the note's earliest time and its size, so a list of names is a whole index.
+///
+/// From the highest bit: seconds since 1970, seven bits for the number of blocks, and 22 random bits. A negative name
+/// belongs to a note that waits for a commit.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct NoteId(pub(super) i64);
+
+impl NoteId {
+    pub(super) fn new(earliest_us: i64, bytes: usize) -> Self {
+        let seconds = (earliest_us / 1_000_000).clamp(0, (1 << 34) - 1);
+        let blocks = bytes.div_ceil(BLOCK_BYTES).min(127) as i64;
+        Self(seconds << 29 | blocks << 22 | rand::random_range(0..1 << 22))
+    }
+
+    pub fn earliest_row_time_us(self) -> i64 {
+        (self.0 >> 29) * 1_000_000
+    }
+
+    pub(super) fn size_bytes(self) -> u64 {
+        (self.0 >> 22 & 127).unsigned_abs() * BLOCK_BYTES as u64
+    }
+}
+
+/// The rows of one table in a note.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct NoteSection {
+    pub table: Arc<PrintedTable>,
+    pub times: RowTimes,
+    /// The rows that were sent without a schema.
+    prints: Vec<u8>,
+    /// The other rows. Each print is followed by the row's schema stamps.
+    stamped_prints: Vec<u8>,
+    /// The rows that a filter has dropped. They are not delivered, but they raise no alert.
+    filtered_prints: Vec<u8>,
+}
+
+impl NoteSection {
+    fn fingerprints_with_schema_stamps(&self) -> impl Iterator<Item = (&[u8], &[u8])> {
+        let mut parts = length_prefixed_parts(&self.stamped_prints);
+        std::iter::from_fn(move || parts.next().zip(parts.next()))
+    }
+
+    pub fn filtered_fingerprints(&self) -> impl Iterator<Item = RowFingerprint> {
+        length_prefixed_parts(&self.filtered_prints).map(|bytes| RowFingerprint(bytes.into()))
+    }
+
+    /// The delivered rows.
+    pub fn row_fingerprints(&self) -> impl Iterator<Item = RowFingerprint> {
+        let stamped = self.fingerprints_with_schema_stamps().map(|(print, _)| print);
+        length_prefixed_parts(&self.prints)
+            .chain(stamped)
+            .map(|bytes| RowFingerprint(bytes.into()))
+    }
+}
+
+#[derive(Debug, Clone, Default)]
+pub struct DeliveryNote {
+    pub sections: Vec<NoteSection>,
+    /// The index of each table's section.
+    places: HashMap<Arc<PrintedTable>, usize>,
+    pub bytes: usize,
+    /// The position whose commit delivers the rows; `None` if they are delivered.
+    pub(super) awaits: Option<String>,
+}
+
+#[derive(Serialize, Deserialize)]
+struct StoredNote {
+    version: u32,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    awaits: Option<String>,
+    sections: Vec<StoredSection>,
+}
+
+#[derive(Serialize, Deserialize)]
+struct StoredSection {
+    table: Arc<PrintedTable>,
+    times: RowTimes,
+    /// Compressed with zstd, in Base64.
+    prints: String,
+    /// In the same form. An earlier version of tailpost ignores these rows, and so keeps them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    stamped_prints: Option<String>,
+    /// In the same form, and ignored by earlier versions too.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    filtered_prints: Option<String>,
+    /// The filters that have dropped those rows.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    filters: Option<FilterChecksum>,
+}
+
+/// Recognises the filters of a pipeline file. A row that other filters have dropped may be one that the file now wants.
+#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct FilterChecksum(u32);
+
+impl FilterChecksum {
+    pub(super) fn of(pipeline: &Pipeline) -> Self {
+        let mut hash = crc32fast::Hasher::new();
+        for processor in &pipeline.processors {
+            if let ProcessorConfig::Filter(filter) = processor {
+                hash.update(filter.describe_choice().as_bytes());
+            }
+        }
+        Self(hash.finalize())
+    }
+}
+
+impl DeliveryNote {
+    pub fn add_row(&mut self, table: &Arc<PrintedTable>, times: RowTimes, print: &RowFingerprint) {
+        self.bytes += print.0.len() + size_of::<u16>();
+        // A row whose print is too long gets no note, and stays.
+        let _ = push_length_prefixed(&mut self.ensure_table_section(table, times).prints, &print.0);
+    }
+
+    pub(super) fn add_delivered_row(&mut self, receipt: &DeliveryReceipt) {
+        let stamps = receipt.lock_schema_stamps();
+        self.add_row_with_schema_stamps(&receipt.table, receipt.times, &receipt.print, &stamps.0);
+    }
+
+    pub fn add_filtered_row(&mut self, table: &Arc<PrintedTable>, times: RowTimes, print: &RowFingerprint) {
+        self.bytes += print.0.len() + size_of::<u16>();
+        let _ = push_length_prefixed(&mut self.ensure_table_section(table, times).filtered_prints, &print.0);
+    }
+
+    pub fn count_filtered_rows_as_delivered(&mut self) {
+        for section in &mut self.sections {
+            section.prints.append(&mut section.filtered_prints);
+        }
+    }
+
+    /// The number of delivered and of filtered rows.
+    pub fn row_count(&self) -> usize {
+        let count = |section: &NoteSection| {
+            section
+                .row_fingerprints()
+                .chain(section.filtered_fingerprints())
+                .count()
+        };
+        self.sections.iter().map(count).sum()
+    }
+
+    fn add_row_with_schema_stamps(
+        &mut self,
+        table: &Arc<PrintedTable>,
+        times: RowTimes,
+        print: &RowFingerprint,
+        stamps: &[u8],
+    ) {
+        if stamps.is_empty() {
+            return self.add_row(table, times, print);
+        }
+        self.bytes += print.0.len() + stamps.len() + 2 * size_of::<u16>();
+        let rows = &mut self.ensure_table_section(table, times).stamped_prints;
+        let length = rows.len();
+        if push_length_prefixed(rows, &print.0)
+            .and_then(|()| push_length_prefixed(rows, stamps))
+            .is_none()
+        {
+            rows.truncate(length);
+        }
+    }
+
+    /// The stored schema stamps of all rows, without repeats.
+    pub fn distinct_schema_stamps(&self) -> HashSet<&[u8]> {
+        let rows = self
+            .sections
+            .iter()
+            .flat_map(NoteSection::fingerprints_with_schema_stamps);
+        rows.map(|(_, stamps)| stamps).collect()
+    }
+
+    pub fn without_rows_stamped_with(&self, unwanted: &HashSet<&[u8]>) -> Self {
+        let mut note = Self::default();
+        for section in &self.sections {
+            let unstamped = length_prefixed_parts(&section.prints).map(|print| (print, &[][..]));
+            let stamped = section
+                .fingerprints_with_schema_stamps()
+                .filter(|(_, stamps)| !unwanted.contains(stamps));
+            for (print, stamps) in unstamped.chain(stamped) {
+                note.add_row_with_schema_stamps(&section.table, section.times, &RowFingerprint(print.into()), stamps);
+            }
+            for print in section.filtered_fingerprints() {
+                note.add_filtered_row(&section.table, section.times, &print);
+            }
+        }
+        note
+    }
+
+    /// Gives each delivered row the schema stamps that it has in the note from which it was copied.
+    pub fn with_schema_stamps_from(&self, original: &Self) -> Self {
+        let mut note = Self::default();
+        for section in &self.sections {
+            let of_table = original
+                .sections
+                .iter()
+                .filter(|other| other.table.name == section.table.name);
+            let stamps: HashMap<_, _> = of_table
+                .flat_map(NoteSection::fingerprints_with_schema_stamps)
+                .collect();
+            for print in section.row_fingerprints() {
+                let stamps = stamps.get(&*print.0).copied().unwrap_or_default();
+                note.add_row_with_schema_stamps(&section.table, section.times, &print, stamps);
+            }
+        }
+        note
+    }
+
+    pub fn merge(&mut self, other: &Self) {
+        other
+            .sections
+            .iter()
+            .for_each(|section| self.add_rows_of_section(section));
+    }
+
+    fn add_rows_of_section(&mut self, other: &NoteSection) {
+        self.bytes += other.prints.len() + other.stamped_prints.len() + other.filtered_prints.len();
+        let section = self.ensure_table_section(&other.table, other.times);
+        section.prints.extend_from_slice(&other.prints);
+        section.stamped_prints.extend_from_slice(&other.stamped_prints);
+        section.filtered_prints.extend_from_slice(&other.filtered_prints);
+    }
+
+    /// The table's section, widened to these times.
+    fn ensure_table_section(&mut self, table: &Arc<PrintedTable>, times: RowTimes) -> &mut NoteSection {
+        let at = match self.sections.last() {
+            Some(last) if Arc::ptr_eq(&last.table, table) => self.sections.len() - 1,
+            _ => *self.places.entry(Arc::clone(table)).or_insert(self.sections.len()),
+        };
+        if at == self.sections.len() {
+            self.sections.push(NoteSection {
+                table: Arc::clone(table),
+                times,
+                prints: Vec::new(),
+                stamped_prints: Vec::new(),
+                filtered_prints: Vec::new(),
+            });
+            self.bytes += SECTION_BYTES;
+        }
+        let section = &mut self.sections[at];
+        section.times.earliest_us = section.times.earliest_us.min(times.earliest_us);
+        section.times.committed_us = section.times.committed_us.max(times.committed_us);
+        section
+    }
+
+    pub fn earliest_row_time_us(&self) -> i64 {
+        self.sections
+            .iter()
+            .map(|section| section.times.earliest_us)
+            .min()
+            .unwrap_or(0)
+    }
+
+    pub(super) fn to_text(&self, filters: FilterChecksum) -> String {
+        let compress =
+            |bytes: &[u8]| STANDARD.encode(zstd::bulk::compress(bytes, 1).expect("any bytes can be compressed"));
+        let sections = self.sections.iter().map(|section| StoredSection {
+            table: Arc::clone(&section.table),
+            times: section.times,
+            prints: compress(&section.prints),
+            stamped_prints: (!section.stamped_prints.is_empty()).then(|| compress(&section.stamped_prints)),
+            filtered_prints: (!section.filtered_prints.is_empty()).then(|| compress(&section.filtered_prints)),
+            filters: (!section.filtered_prints.is_empty()).then_some(filters),
+        });
+        let stored = StoredNote {
+            version: VERSION,
+            awaits: self.awaits.clone(),
+            sections: sections.collect(),
+        };
+        serde_json::to_string(&stored).expect("texts and numbers can be written as JSON")
+    }
+
+    /// `None` if the text is damaged, or has a later version. Leaves out the rows that other filters have dropped.
+    pub(super) fn parse(text: &str, filters: FilterChecksum) -> Option<Self> {
+        let stored = serde_json::from_str(text)
+            .ok()
+            .filter(|stored: &StoredNote| stored.version == VERSION)?;
+        let mut note = Self {
+            awaits: stored.awaits,
+            ..Self::default()
+        };
+        for section in stored.sections {
+            let mut room = (2 * FULL_BYTES).checked_sub(note.bytes)?;
+            let mut decompress = |text: Option<String>| {
+                let Some(text) = text else { return Some(Vec::new()) };
+                let bytes = zstd::bulk::decompress(&STANDARD.decode(text).ok()?, room).ok()?;
+                room = room.checked_sub(bytes.len())?;
+                Some(bytes)
+            };
+            note.add_rows_of_section(&NoteSection {
+                table: section.table,
+                times: section.times,
+                prints: decompress(Some(section.prints))?,
+                stamped_prints: decompress(section.stamped_prints)?,
+                filtered_prints: decompress(section.filtered_prints.filter(|_| section.filters == Some(filters)))?,
+            });
+        }
+        Some(note)
+    }
+}
+
+/// The last note, or a new one if that is full.
+pub(super) fn note_with_room(notes: &mut Vec<DeliveryNote>) -> &mut DeliveryNote {
+    if notes.last().is_none_or(|last| last.bytes >= FULL_BYTES) {
+        notes.push(DeliveryNote::default());
+    }
+    let last = notes.len() - 1;
+    &mut notes[last]
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+    use tailpost_core::row::CellValue;
+
+    use super::*;
+
+    fn note_of(rows: &[(bool, Vec<u8>, i64)]) -> DeliveryNote {
+        let mut note = DeliveryNote::default();
+        for (table, key, time) in rows {
+            let table = Arc::new(PrintedTable {
+                name: table.to_string(),
+                key: vec!["id".to_owned()],
+                content: Vec::new(),
+            });
+            let print = RowFingerprint::new(&[CellValue::Bytes(key.clone().into())], &[0], &[0]).unwrap();
+            assert_eq!(print.key_cells().collect::<Vec<_>>(), [key]);
+            note.add_row_with_schema_stamps(
+                &table,
+                RowTimes {
+                    earliest_us: *time,
+                    committed_us: *time,
+                },
+                &print,
+                &b"ab"[..key.len() % 3],
+            );
+        }
+        note
+    }
+
+    proptest! {
+        #[test]
+        fn rows_that_move_to_a_new_note_keep_their_schema_stamps(rows in any::<Vec<(bool, Vec<u8>, i64)>>()) {
+            let (original, mut copy) = (note_of(&rows), DeliveryNote::default());
+            for section in &original.sections {
+                section.row_fingerprints().for_each(|print| copy.add_row(&section.table, section.times, &print));
+            }
+            prop_assert_eq!(copy.with_schema_stamps_from(&original).sections, original.sections);
+        }
+
+        #[test]
+        fn a_list_of_delivered_rows_round_trips_through_text(rows in any::<Vec<(bool, Vec<u8>, i64)>>()) {
+            let mut note = note_of(&rows);
+            for section in note.sections.clone() {
+                note.add_filtered_row(&section.table, section.times, &RowFingerprint(b"filtered"[..].into()));
+            }
+            let read = DeliveryNote::parse(&note.to_text(FilterChecksum(1)), FilterChecksum(1)).unwrap();
+            prop_assert_eq!(read.sections.iter().flat_map(NoteSection::row_fingerprints).count(), rows.len());
+            prop_assert_eq!(read.sections, note.sections);
+        }
+
+        #[test]
+        fn a_corrupted_list_of_delivered_rows_never_parses_to_more_than_the_size_limit(at in any::<prop::sample::Index>(), byte in 0..128_u8) {
+            let mut text = note_of(&[(true, vec![7; 300], 5)]).to_text(FilterChecksum(1)).into_bytes();
+            *at.get_mut(&mut text) = byte;
+            let read = DeliveryNote::parse(str::from_utf8(&text).unwrap(), FilterChecksum(1));
+            prop_assert!(read.is_none_or(|read| read.bytes <= 3 * FULL_BYTES));
+        }
+
+        #[test]
+        fn the_id_of_a_delivered_row_list_rounds_its_time_down_and_its_size_up(time in 0..i64::MAX, bytes in 1..1_000_000_usize) {
+            let id = NoteId::new(time, bytes);
+            prop_assert!(id.0 > 0 && id.earliest_row_time_us() <= time && id.size_bytes() >= bytes as u64);
+        }
+    }
+
+    #[test]
+    fn the_notes_of_earlier_releases_have_all_their_rows() {
+        for (release, rows) in [("b4b489d", 1500), ("27e91bf", 1479), ("69aae0b", 1500)] {
+            let samples = format!("{}/tests/data/released/{release}", env!("REPOSITORY_ROOT"));
+            let files = std::fs::read_dir(samples + "/stores/backfill/state/released-stores.cleanup").unwrap();
+            let texts = files.map(|file| std::fs::read_to_string(file.unwrap().path()).unwrap());
+            let counts = texts.map(|text| DeliveryNote::parse(&text, FilterChecksum(0)).unwrap().row_count());
+            assert_eq!(counts.sum::<usize>(), rows, "{release}");
+        }
+    }
+}

@@ -1,0 +1,256 @@
+//! All stored notes of a pipeline. A note goes to the best place that works, and is found in any of them.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::time::Duration;
+
+use tailpost_config::{CleanupConfig, Pipeline};
+use tailpost_core::delivery::DeliveryError;
+use tokio::time::Instant;
+
+use super::note::{BLOCK_BYTES, DeliveryNote, FilterChecksum, NoteId};
+use super::storage::NoteStorage;
+
+/// How long a place that has failed is left alone.
+const RETRY: Duration = Duration::from_secs(10);
+/// How long a place that tells no limit is not asked again.
+const UNLIMITED: Duration = Duration::from_secs(60);
+const NO_ROOM: &str = "the notes take half of the room that their server had left, so further notes go to the state folder. Remedy: \
+                       raise the server's limit, or lower `cleanup.after`";
+
+pub(super) struct DeliveryNoteStore {
+    places: Vec<NoteStorageWithBackoff>,
+    /// Each note, with the index of its place.
+    notes: BTreeMap<NoteId, usize>,
+    pub(super) bytes: u64,
+    max_bytes: u64,
+    filters: FilterChecksum,
+    /// A small note that takes further rows, so that a quiet outbox does not make a note each second.
+    open: Option<OpenNote>,
+    /// How long a note stays open. Rows without a time column are as young as the last row of their note.
+    open_for: Duration,
+    /// The text of the position at which the session began; `None` if there is none.
+    began_at: Option<String>,
+    /// False in a process that only reads the notes.
+    pub(super) has_begun: bool,
+    /// The last failure that nobody has reported.
+    pub(super) failure: Option<DeliveryError>,
+}
+
+struct NoteStorageWithBackoff {
+    place: NoteStorage,
+    is_listed: bool,
+    rests_until: Instant,
+    /// Until this time, the place counts as one without a limit.
+    unlimited_until: Instant,
+}
+
+impl NoteStorageWithBackoff {
+    async fn query_free_bytes(&mut self) -> Option<u64> {
+        if self.unlimited_until > Instant::now() {
+            return None;
+        }
+        let free = self.place.query_free_bytes().await;
+        if free.is_none() {
+            self.unlimited_until = Instant::now() + UNLIMITED;
+        }
+        free
+    }
+}
+
+struct OpenNote {
+    id: NoteId,
+    note: DeliveryNote,
+    since: Instant,
+}
+
+impl DeliveryNoteStore {
+    pub(super) fn new(pipeline: &Pipeline, cleanup: &CleanupConfig, state_dir: &Path) -> Self {
+        let places = NoteStorage::all_for_pipeline(pipeline, state_dir).into_iter();
+        let used = |place| NoteStorageWithBackoff {
+            place,
+            is_listed: false,
+            rests_until: Instant::now(),
+            unlimited_until: Instant::now(),
+        };
+        Self {
+            places: places.map(used).collect(),
+            notes: BTreeMap::new(),
+            bytes: 0,
+            max_bytes: cleanup.max_notes_bytes,
+            filters: FilterChecksum::of(pipeline),
+            open: None,
+            open_for: (cleanup.after / 10).max(Duration::from_secs(1)),
+            began_at: None,
+            has_begun: false,
+            failure: None,
+        }
+    }
+
+    /// Starts a session. Another instance may have changed the notes since the last one.
+    pub(super) fn begin_session(&mut self, at: Option<String>) {
+        (self.began_at, self.has_begun, self.open) = (at, true, None);
+        for used in &mut self.places {
+            (used.is_listed, used.rests_until) = (false, Instant::now());
+        }
+    }
+
+    /// Lists each place that this session has not listed.
+    pub(super) async fn load_note_ids(&mut self) {
+        for at in 0..self.places.len() {
+            if !self.places[at].is_listed && self.places[at].rests_until <= Instant::now() {
+                let listed = self.load_ids_from_storage(at).await;
+                self.places[at].is_listed = self.back_off_storage_on_error(at, listed);
+            }
+        }
+    }
+
+    async fn load_ids_from_storage(&mut self, at: usize) -> Result<(), DeliveryError> {
+        let place = &mut self.places[at].place;
+        let (waiting, mut ids): (Vec<_>, Vec<_>) = place.list_ids().await?.into_iter().partition(|id| id.0 < 0);
+        for id in waiting.into_iter().filter(|_| self.has_begun) {
+            let note = place
+                .read(id)
+                .await?
+                .and_then(|text| DeliveryNote::parse(&text, self.filters));
+            // The checkpoint proves that the commit has succeeded.
+            if let Some(mut note) = note.filter(|note| note.awaits.is_some() && note.awaits == self.began_at) {
+                note.awaits = None;
+                let text = note.to_text(self.filters);
+                let delivered = NoteId::new(note.earliest_row_time_us(), text.len());
+                place.put(delivered, text).await?;
+                ids.push(delivered);
+            }
+            place.remove(id).await?;
+        }
+        self.notes.retain(|_, place| *place != at);
+        self.notes.extend(ids.into_iter().map(|id| (id, at)));
+        self.bytes = self.notes.keys().map(|id| id.size_bytes()).sum();
+        Ok(())
+    }
+
+    fn back_off_storage_on_error(&mut self, at: usize, result: Result<(), DeliveryError>) -> bool {
+        let Err(error) = result else { return true };
+        self.places[at].rests_until = Instant::now() + RETRY;
+        self.failure = Some(error);
+        false
+    }
+
+    /// The notes, the earliest first.
+    pub(super) fn ids(&self) -> Vec<NoteId> {
+        self.notes.keys().copied().collect()
+    }
+
+    /// Stores the rows of a note. Returns false if no place takes them.
+    pub(super) async fn try_store_delivered_rows(&mut self, note: &DeliveryNote) -> bool {
+        if let Some(mut open) = self.open.take()
+            && open.since.elapsed() < self.open_for
+            && open.id.earliest_row_time_us() <= note.earliest_row_time_us()
+            && note.bytes < BLOCK_BYTES
+            && let Some(&at) = self.notes.get(&open.id)
+        {
+            open.note.merge(note);
+            let text = open.note.to_text(self.filters);
+            if text.len() <= BLOCK_BYTES && self.try_put_in_storage(at, open.id, &text).await {
+                self.open = Some(open);
+                return true;
+            }
+        }
+        if self.bytes >= self.max_bytes {
+            let text = "the notes have reached `cleanup.max_notes_bytes`. Remedy: raise it, or lower `cleanup.after`";
+            self.failure = Some(DeliveryError::refused(text.to_owned()));
+            return false;
+        }
+        let Some(id) = self.store_new_note(note).await else {
+            return false;
+        };
+        self.open = (note.bytes < BLOCK_BYTES).then(|| OpenNote {
+            id,
+            note: note.clone(),
+            since: Instant::now(),
+        });
+        true
+    }
+
+    /// Stores notes that count only if a session begins at `position`. They replace those of the last commit.
+    pub(super) async fn store_rows_awaiting_commit(&mut self, notes: Vec<DeliveryNote>, position: &str) {
+        for (mut note, number) in notes.into_iter().zip(1..) {
+            note.awaits = Some(position.to_owned());
+            self.put_in_any_storage(NoteId(-number), &note.to_text(self.filters))
+                .await;
+        }
+    }
+
+    async fn store_new_note(&mut self, note: &DeliveryNote) -> Option<NoteId> {
+        let text = note.to_text(self.filters);
+        let mut ids = std::iter::repeat_with(|| NoteId::new(note.earliest_row_time_us(), text.len()));
+        let id = ids.find(|id| !self.notes.contains_key(id))?;
+        let at = self.put_in_any_storage(id, &text).await?;
+        self.notes.insert(id, at);
+        self.bytes += id.size_bytes();
+        Some(id)
+    }
+
+    /// Returns the index of the place that took the note.
+    async fn put_in_any_storage(&mut self, id: NoteId, text: &str) -> Option<usize> {
+        for at in 0..self.places.len() {
+            if self.try_put_in_storage(at, id, text).await {
+                return Some(at);
+            }
+        }
+        None
+    }
+
+    async fn try_put_in_storage(&mut self, at: usize, id: NoteId, text: &str) -> bool {
+        let used = &mut self.places[at];
+        if !used.is_listed || used.rests_until > Instant::now() {
+            return false;
+        }
+        let own = self.notes.iter().filter(|(_, place)| **place == at);
+        let written = match used.query_free_bytes().await {
+            // A full server takes no events, and without events no round would free a note.
+            Some(free) if own.map(|(id, _)| id.size_bytes()).sum::<u64>() + 2 * text.len() as u64 > free => {
+                Err(DeliveryError::refused(NO_ROOM.to_owned()))
+            }
+            _ => used.place.put(id, text.to_owned()).await,
+        };
+        self.back_off_storage_on_error(at, written)
+    }
+
+    /// A missing or damaged note has no rows. The note takes no further rows afterwards.
+    pub(super) async fn read(&mut self, id: NoteId) -> Result<DeliveryNote, DeliveryError> {
+        if let Some(open) = self.open.take_if(|open| open.id == id) {
+            return Ok(open.note);
+        }
+        let text = match self.notes.get(&id) {
+            Some(at) => self.places[*at].place.read(id).await?,
+            None => None,
+        };
+        let parse = |text: String| {
+            DeliveryNote::parse(&text, self.filters).unwrap_or_else(|| {
+                tracing::warn!(
+                    note = id.0,
+                    "a note of delivered rows is damaged, so the clean-up keeps those rows"
+                );
+                DeliveryNote::default()
+            })
+        };
+        Ok(text.map(parse).unwrap_or_default())
+    }
+
+    /// Replaces a note by some of its rows. If those cannot be stored, the whole note stays.
+    pub(super) async fn replace_with_remaining_rows(
+        &mut self,
+        id: NoteId,
+        rest: &DeliveryNote,
+    ) -> Result<(), DeliveryError> {
+        if let Some(&at) = self.notes.get(&id)
+            && (rest.sections.is_empty() || self.store_new_note(rest).await.is_some())
+        {
+            self.places[at].place.remove(id).await?;
+            self.notes.remove(&id);
+            self.bytes -= id.size_bytes();
+        }
+        Ok(())
+    }
+}

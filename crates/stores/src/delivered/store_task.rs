@@ -1,0 +1,136 @@
+//! The task that owns the stored notes, and answers one request after another.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use tailpost_core::acks::Acks;
+use tailpost_core::delivery::DeliveryError;
+use tailpost_core::status::PipelineStatus;
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::Instant;
+
+use super::DeliveryNotes;
+use super::note::{DeliveryNote, NoteId};
+use super::note_store::DeliveryNoteStore;
+
+/// The time between two warnings about the same failure.
+const REMINDER: Duration = Duration::from_secs(600);
+
+#[derive(Debug)]
+pub(super) enum NoteRequest {
+    /// Stores the unwritten notes.
+    Flush(oneshot::Sender<()>),
+    /// Stores the unwritten notes, and the notes that wait for the commit of a position. Then wakes the relay.
+    Prepare {
+        notes: Vec<DeliveryNote>,
+        position: String,
+        done: oneshot::Sender<()>,
+        relay: Acks,
+    },
+    /// Stores the unwritten notes, and lists all notes.
+    List(oneshot::Sender<Vec<NoteId>>),
+    Read(NoteId, oneshot::Sender<Result<DeliveryNote, DeliveryError>>),
+    Replace(NoteId, DeliveryNote, oneshot::Sender<Result<(), DeliveryError>>),
+}
+
+pub(super) struct DeliveryNoteStoreTask {
+    pub(super) note_store: DeliveryNoteStore,
+    pub(super) shared: Arc<DeliveryNotes>,
+    pub(super) status: Arc<PipelineStatus>,
+    pub(super) warned: Option<(String, Instant)>,
+}
+
+impl DeliveryNoteStoreTask {
+    /// Never returns.
+    pub(super) async fn run(mut self, mut requests: mpsc::Receiver<NoteRequest>) {
+        while let Some(request) = requests.recv().await {
+            let begun = Instant::now();
+            let session = self.shared.lock_unwritten_notes().take_new_session_start_position();
+            if let Some(at) = session {
+                self.note_store.begin_session(at);
+            }
+            Box::pin(self.note_store.load_note_ids()).await;
+            self.shared.lock_unwritten_notes().is_beginning = false;
+            Box::pin(self.answer_request(request)).await;
+            self.shared
+                .is_slow
+                .store(begun.elapsed() >= super::PATIENCE, Ordering::Relaxed);
+            self.report_size_and_failure();
+        }
+    }
+
+    async fn answer_request(&mut self, request: NoteRequest) {
+        // Nobody may be waiting for an answer any more.
+        match request {
+            NoteRequest::Flush(done) => {
+                self.flush().await;
+                let _ = done.send(());
+            }
+            NoteRequest::Prepare {
+                notes,
+                position,
+                done,
+                relay,
+            } => {
+                self.flush().await;
+                // A commit that no longer waits may belong to an earlier session.
+                if !done.is_closed() {
+                    self.note_store.store_rows_awaiting_commit(notes, &position).await;
+                }
+                let _ = done.send(());
+                relay.wake_relay();
+            }
+            NoteRequest::List(answer) => {
+                self.flush().await;
+                let _ = answer.send(self.note_store.ids());
+            }
+            NoteRequest::Read(id, answer) => drop(answer.send(self.note_store.read(id).await)),
+            NoteRequest::Replace(id, rest, answer) => {
+                drop(answer.send(self.note_store.replace_with_remaining_rows(id, &rest).await));
+            }
+        }
+    }
+
+    async fn flush(&mut self) {
+        let mut notes = {
+            let mut unwritten = self.shared.lock_unwritten_notes();
+            unwritten.being_written = unwritten.notes.len();
+            std::mem::take(&mut unwritten.notes).into_iter().peekable()
+        };
+        while let Some(note) = notes.peek()
+            && self.note_store.try_store_delivered_rows(note).await
+        {
+            notes.next();
+        }
+        let mut unwritten = self.shared.lock_unwritten_notes();
+        unwritten.notes.splice(..0, notes);
+        unwritten.being_written = 0;
+    }
+
+    fn report_size_and_failure(&mut self) {
+        self.status.set_delivered_row_store_bytes(self.note_store.bytes);
+        let has_overflown = std::mem::take(&mut self.shared.lock_unwritten_notes().has_overflown);
+        let too_slow = || has_overflown.then(|| "the memory for unwritten notes is full".to_owned());
+        let Some(error) = self.note_store.failure.take().map(|error| error.text).or_else(too_slow) else {
+            return;
+        };
+        if !self.note_store.has_begun {
+            return tracing::warn!(
+                error,
+                "some notes cannot be read, so delivered rows may count as kept rows"
+            );
+        }
+        self.status.update_totals(|totals| totals.cleanup_failures += 1);
+        let is_due =
+            |(last, at): &(String, Instant)| at.elapsed() >= if *last == error { REMINDER } else { REMINDER / 10 };
+        if self.warned.as_ref().is_none_or(is_due) {
+            tracing::warn!(
+                error,
+                "the notes of delivered rows cannot be kept with the checkpoint, so the clean-up may keep those rows; \
+                 events are not affected"
+            );
+            self.warned = Some((error, Instant::now()));
+        }
+    }
+}

@@ -1,0 +1,53 @@
+//! Finds marks in the state folder.
+
+use std::path::Path;
+use std::{fs, io};
+
+use super::{EarlierRunMark, EarlierRunSearch, FoundMarks, MarkOrigin};
+use crate::checkpoints::Document;
+use crate::state_files::{StateFileKind, pipeline_of_settled_file};
+
+/// A larger file is something else than a checkpoint.
+const MOST_BYTES: u64 = 16 << 20;
+
+pub(super) fn find_earlier_runs_in_state_folder(search: &EarlierRunSearch, marks: &mut FoundMarks) {
+    let (pipeline, folder) = (&search.pipeline, &search.state_dir);
+    let entries = match fs::read_dir(folder) {
+        Ok(entries) => entries,
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return,
+        Err(error) => {
+            let line = format!("the state folder `{}`: {error}", folder.display());
+            return marks.unread.push(line);
+        }
+    };
+    for path in entries.flatten().map(|entry| entry.path()) {
+        let Some(file_name) = path.file_name().and_then(|name| name.to_str()) else {
+            continue;
+        };
+        let checkpoint_of = StateFileKind::CHECKPOINTS
+            .iter()
+            .find_map(|kind| kind.pipeline_of(file_name))
+            .filter(|name| !search.is_sibling_pipeline(name));
+        let shows_run_of = checkpoint_of
+            .or(pipeline_of_settled_file(file_name))
+            .or(StateFileKind::StoodBy.pipeline_of(file_name));
+        let place = MarkOrigin::File(path.clone());
+        match checkpoint_of.and_then(|_| try_read_checkpoint(&path)) {
+            Some(document) => marks
+                .found
+                .push(EarlierRunMark::from_checkpoint(document, place, pipeline)),
+            // A damaged copy still shows a run. The audit log writes `settled` only after an event.
+            None if shows_run_of == Some(pipeline.name.as_str()) => {
+                marks.found.push(EarlierRunMark::without_checkpoint(pipeline, place));
+            }
+            None => {}
+        }
+    }
+}
+
+/// `None` if the file is missing or holds no checkpoint.
+pub(crate) fn try_read_checkpoint(path: &Path) -> Option<Document> {
+    let facts = fs::metadata(path).ok()?;
+    let text = (facts.is_file() && facts.len() <= MOST_BYTES).then(|| fs::read(path))?;
+    Document::parse(&text.ok()?).ok()
+}
