@@ -11,8 +11,8 @@ use tailpost_core::report::plural::{agree, count_of};
 use tailpost_observe::logs::{self, LogFormat};
 use tailpost_readers::unpublished;
 use tailpost_relay::supervisor::new_pipeline_status;
-use tailpost_sources::SourceError;
 use tailpost_sources::cleanup::{CleanupContext, ManualCleanup, ReplayedRowsError, ReplayedSink, UnsentRowCounts};
+use tailpost_sources::{SourceError, database};
 use tailpost_stores::checkpoints::{CheckpointError, read_saved_position};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
@@ -97,7 +97,7 @@ impl CleanupArguments {
     async fn run_cleanup(&self, file: &LoadedPipeline) -> Result<ExitCode, CleanupError> {
         let pipeline = &file.pipeline;
         let (context, keeping) =
-            CleanupContext::new(pipeline, self.pipeline.state_dir(), &new_pipeline_status(pipeline))
+            database::cleanup_of(pipeline, self.pipeline.state_dir(), &new_pipeline_status(pipeline))
                 .ok_or(CleanupError::NoCleanup)?;
         let _keeping = AbortOnDropHandle::new(tokio::spawn(keeping));
         let checkpoint = self.read_checkpoint(pipeline).await?;

@@ -8,7 +8,8 @@ use tailpost_config as config;
 use tailpost_config::ProcessEnvironment;
 use tailpost_core::batch::LogBatch;
 use tailpost_core::status::SourceStatus;
-use tailpost_sources::mysql::{AcceptedGapEnd, MysqlSource};
+use tailpost_sources::contract::{AcceptedGapEnd, Source, StreamRequest};
+use tailpost_sources::mysql::MysqlSource;
 use tailpost_sources::{
     BatchSender, CheckpointRequest, CheckpointResponder, LogChannel, PipelineIdentity, RecoveryOverride, SourceError,
     SourceOptions, StartPositionSource, TableCoverageReport,
@@ -56,14 +57,8 @@ impl Bench {
             recovery: RecoveryOverride::Nothing,
             again: false,
         };
-        let config = Arc::new(config.as_ref().clone());
-        let source = MysqlSource::new(
-            config,
-            Arc::new(PipelineIdentity::for_temporary_reader(pipeline.name.clone(), &pipeline)),
-            options,
-            AcceptedGapEnd::default(),
-            TableCoverageReport::default(),
-        );
+        let source = MysqlSource::new(config);
+        let identity = Arc::new(PipelineIdentity::for_temporary_reader(pipeline.name.clone(), &pipeline));
         let (question, answer) = CheckpointRequest::new();
         let (sender, batches) = mpsc::channel(1);
         let (confirmed_sender, confirmed) = watch::channel(None);
@@ -76,7 +71,17 @@ impl Bench {
             diversion: None,
         };
         let runtime = Runtime::new().expect("a runtime");
-        let source = runtime.spawn(async move { source.run(&mut log).await });
+        let source = runtime.spawn(async move {
+            let request = StreamRequest {
+                identity: &identity,
+                options,
+                report: &TableCoverageReport::default(),
+                refused: None,
+                accepted: &AcceptedGapEnd::default(),
+                lock: &mut None,
+            };
+            source.stream(request, &mut log).await
+        });
         let asked = runtime.block_on(async { tokio::time::timeout(DEADLINE, answer.wait_until_asked()).await });
         assert!(asked.expect("a question"), "the source ended before it asked");
         Self {

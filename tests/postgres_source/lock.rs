@@ -10,10 +10,11 @@ use tailpost_core::batch::LogBatch;
 use tailpost_core::event::Change;
 use tailpost_core::position::Position;
 use tailpost_core::status::SourceStatus;
+use tailpost_sources::contract::{AcceptedGapEnd, Source, StreamRequest};
 use tailpost_sources::postgres::PostgresSource;
 use tailpost_sources::{
     BatchSender, CheckpointRequest, CheckpointResponder, LogChannel, PipelineIdentity, RecoveryAction,
-    RecoveryOverride, SourceError, SourceOptions, StartPositionSource,
+    RecoveryOverride, SourceError, SourceOptions, StartPositionSource, TableCoverageReport,
 };
 use tokio::runtime::Runtime;
 use tokio::sync::{mpsc, watch};
@@ -37,26 +38,6 @@ fn pipeline(bed: &TestBed, text: &str) -> Pipeline {
     let file = folder.path().join("pipeline.yaml");
     std::fs::write(&file, bed.fill(text)).unwrap();
     config::load(&file, &ProcessEnvironment).unwrap().pipeline
-}
-
-fn source(pipeline: &Pipeline) -> PostgresSource {
-    let config::SourceConfig::Postgres(source) = &pipeline.source else {
-        panic!("a PostgreSQL pipeline")
-    };
-    let options = SourceOptions {
-        stall_timeout: DEADLINE,
-        progress_timeout: DEADLINE,
-        once: false,
-        recovery: RecoveryOverride::Nothing,
-        again: false,
-    };
-    let identity = PipelineIdentity::for_temporary_reader(pipeline.name.clone(), pipeline);
-    PostgresSource::new(
-        Arc::new(source.as_ref().clone()),
-        Arc::new(identity),
-        options,
-        Default::default(),
-    )
 }
 
 fn begin(runtime: &Runtime, pipeline: &Pipeline) -> ProcessRun {
@@ -87,9 +68,28 @@ fn connect(
     pipeline: &Pipeline,
     mut log: LogChannel,
 ) -> JoinHandle<(Result<(), SourceError>, LogChannel)> {
-    let source = source(pipeline);
+    let config::SourceConfig::Postgres(config) = &pipeline.source else {
+        panic!("a PostgreSQL pipeline")
+    };
+    let source = PostgresSource::new(config);
+    let options = SourceOptions {
+        stall_timeout: DEADLINE,
+        progress_timeout: DEADLINE,
+        once: false,
+        recovery: RecoveryOverride::Nothing,
+        again: false,
+    };
+    let identity = Arc::new(PipelineIdentity::for_temporary_reader(pipeline.name.clone(), pipeline));
     runtime.spawn(async move {
-        let result = Box::pin(source.run(&mut log)).await;
+        let request = StreamRequest {
+            identity: &identity,
+            options,
+            report: &TableCoverageReport::default(),
+            refused: None,
+            accepted: &AcceptedGapEnd::default(),
+            lock: &mut None,
+        };
+        let result = source.stream(request, &mut log).await;
         (result, log)
     })
 }

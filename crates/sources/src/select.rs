@@ -11,7 +11,7 @@ use tailpost_core::scope::Scope;
 use tailpost_core::skip::SkipReason;
 
 #[derive(Debug, Clone)]
-pub(super) struct ChangeSelector {
+pub struct ChangeSelector {
     prefixes: Vec<PrefixPattern>,
     outbox_tables: Vec<NamePattern>,
     /// Outbox patterns of a DeltaForge file, before they were narrowed to its `tables`.

@@ -14,8 +14,9 @@ use tailpost_core::report::plural::count_of;
 use tailpost_core::row::{ColumnKind, Table};
 use tailpost_processors::{ProcessError, ProcessorChain};
 use tailpost_readers::schemas::{ProcessedEvent, process_to_end};
+use tailpost_sources::backfill::RowSampler;
 use tailpost_sources::backfill::sample::{RowChoice, SampledRows, TableSample, WantedRows};
-use tailpost_sources::database::{self, RowSampler};
+use tailpost_sources::database;
 
 use super::schemas::ReadOnlySchemaFetcher;
 use super::shared_ids::{CountedOutbox, find_shared_ids};

@@ -20,7 +20,7 @@ use tailpost_core::report::leftover::{Leftover, LeftoverKind, ReasonToKeep};
 use tailpost_core::report::shell::pipeline_arguments;
 use tailpost_readers::unpublished::read_batches_to_log_end;
 use tailpost_relay::supervisor::new_pipeline_status;
-use tailpost_sources::cleanup::{CleanupContext, KeptRowSet};
+use tailpost_sources::cleanup::KeptRowSet;
 use tailpost_sources::database::{self, DatabaseRemovalStep, NeighbourPipeline, OwnershipEvidence};
 use tailpost_sources::{PipelineIdentity, SourceError};
 use tailpost_stores::checkpoints::{CheckpointError, read_saved_position};
@@ -321,7 +321,8 @@ impl<'a> RemovalPlan<'a> {
     async fn find_rows_kept_by_cleanup(&self, saved: &Position) -> Option<RemovalObstacle> {
         let pipeline = &self.file.pipeline;
         let chosen = &self.arguments.pipeline;
-        let (mut context, keeping) = CleanupContext::new(pipeline, chosen.state_dir(), &new_pipeline_status(pipeline))?;
+        let (mut context, keeping) =
+            database::cleanup_of(pipeline, chosen.state_dir(), &new_pipeline_status(pipeline))?;
         let _keeping = AbortOnDropHandle::new(tokio::spawn(keeping));
         let unknown = |cause| RemovalObstacle::could_not_check("the clean-up keeps unsent rows", cause);
         let rows = match KeptRowSet::read(context.clone()).await {

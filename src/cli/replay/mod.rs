@@ -363,7 +363,7 @@ impl ReplayArguments {
         &self,
         pipeline: &Pipeline,
     ) -> Result<Option<(Arc<KeptRowSet>, CleanupContext)>, ReplayError> {
-        let context = CleanupContext::new(pipeline, self.pipeline.state_dir(), &new_pipeline_status(pipeline));
+        let context = database::cleanup_of(pipeline, self.pipeline.state_dir(), &new_pipeline_status(pipeline));
         let Some((context, keeping)) = context.filter(|_| self.kept) else {
             return Ok(None);
         };

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use tailpost_config::Pipeline;
 use tailpost_core::report::shell::pipeline_arguments;
 use tailpost_core::status::PipelineStatus;
-use tailpost_sources::cleanup::{CleanupContext, DeleteUnpublishedTrigger, OutboxCleaner};
+use tailpost_sources::cleanup::{DeleteUnpublishedTrigger, OutboxCleaner};
 use tailpost_sources::database::{self, ReplaySlot};
 use tailpost_stores::delivered::DeliveryNotes;
 use tailpost_stores::marks::SchemaIdNote;
@@ -50,7 +50,7 @@ impl MaintenanceTasks {
                 .endless
                 .spawn(note.compare_and_save_periodically().in_current_span());
         }
-        if let Some((context, keeping)) = CleanupContext::new(pipeline, &options.state_dir, status) {
+        if let Some((context, keeping)) = database::cleanup_of(pipeline, &options.state_dir, status) {
             maintenance.keeping_notes.spawn(keeping.in_current_span());
             let (give_up, giving_up) = DeleteUnpublishedTrigger::new(context.clone());
             maintenance.giving_up.spawn(giving_up.in_current_span());

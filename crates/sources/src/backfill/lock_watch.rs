@@ -2,7 +2,8 @@
 
 use futures_util::future::BoxFuture;
 
-use crate::{LockWatch, SourceError};
+use crate::SourceError;
+use crate::backfill::LockWatch;
 
 /// Drops `reading` and cancels its query if a migration waits. The snapshot's connection must then be closed.
 pub(crate) async fn run_unless_blocking_others(

@@ -8,6 +8,7 @@
 //!
 //! A refill is such a backfill after a gap in the log.
 
+mod contract;
 pub(crate) mod cursor_cipher;
 pub(crate) mod inserted;
 pub(crate) mod lock_watch;
@@ -24,6 +25,8 @@ pub(crate) mod temporary_database;
 use std::sync::Arc;
 use std::time::Duration;
 
+pub use contract::RowSampler;
+pub(crate) use contract::{InsertIdentifier, LockWatch, Rows, Snapshot};
 use log_redirect::BackfillChannels;
 pub(crate) use log_redirect::BackfillRedirectRequest;
 pub(crate) use plan::BackfillPlan;
@@ -39,7 +42,7 @@ use tailpost_core::skip::SkipCounts;
 use tokio::sync::oneshot;
 
 use crate::preparation::report_work_to;
-use crate::{LogChannel, RecoveryOverride, Rows, SourceError, SourceOptions, TableError};
+use crate::{LogChannel, RecoveryOverride, SourceError, SourceOptions, TableError};
 
 /// A backfill that waits for one connection of the source to start streaming.
 pub(crate) struct Backfill {

@@ -9,7 +9,8 @@ use tailpost_core::report::finding::Finding;
 
 use super::ExistingRowsDecision;
 use super::plan::{BackfillPlan, BackfillPurpose};
-use crate::{RecoveryOverride, Rows};
+use crate::RecoveryOverride;
+use crate::backfill::Rows;
 
 pub(crate) const BACKFILL: &str = "backfill";
 pub(crate) const EXISTING: &str = "existing rows";

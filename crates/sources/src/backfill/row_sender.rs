@@ -14,8 +14,9 @@ use super::inserted::InsertedRows;
 use super::lock_watch::run_unless_blocking_others;
 use super::log_redirect::{BackfillChannels, RedirectedLogStream};
 use super::{BackfillPlan, RowReplay, empty_batch, position_from_backfill};
+use crate::backfill::{Rows, Snapshot};
 use crate::preparation::note_work;
-use crate::{BatchSender, RecoveryAction, Rows, Snapshot, SourceError, TableError};
+use crate::{BatchSender, RecoveryAction, SourceError, TableError};
 
 const BATCH_EVENTS: usize = 1024;
 /// The time between two log lines about the progress.
@@ -322,7 +323,8 @@ mod tests {
     use tokio::time::sleep;
 
     use super::*;
-    use crate::{InsertIdentifier, LogEnd};
+    use crate::LogEnd;
+    use crate::backfill::InsertIdentifier;
 
     const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 

@@ -68,7 +68,7 @@ pub struct CleanupContext {
 }
 
 impl CleanupContext {
-    pub(crate) fn for_database(
+    pub(crate) fn new(
         database: Arc<dyn SqlDatabase>,
         pipeline: &Pipeline,
         state_dir: &Path,

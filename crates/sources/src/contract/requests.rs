@@ -10,16 +10,16 @@ use tailpost_stores::checkpoints::lock::CheckpointLock;
 use crate::{PipelineIdentity, SourceOptions, TableCoverageReport};
 
 /// The options of one connection, and the state that a source keeps across its connections.
-pub(crate) struct StreamRequest<'a> {
-    pub(crate) identity: &'a Arc<PipelineIdentity>,
-    pub(crate) options: SourceOptions,
-    pub(crate) report: &'a TableCoverageReport,
+pub struct StreamRequest<'a> {
+    pub identity: &'a Arc<PipelineIdentity>,
+    pub options: SourceOptions,
+    pub report: &'a TableCoverageReport,
     /// The gap that only the last stream has shown. `--accept-gap` or a refill may now pass it.
-    pub(crate) refused: Option<&'a str>,
-    pub(crate) accepted: &'a AcceptedGapEnd,
+    pub refused: Option<&'a str>,
+    pub accepted: &'a AcceptedGapEnd,
     /// For a source whose server has no lock. It outlasts the connection, so that no stand-by takes over between a backfill
     /// and its stream.
-    pub(crate) lock: &'a mut Option<CheckpointLock>,
+    pub lock: &'a mut Option<CheckpointLock>,
 }
 
 /// The binlog position up to which the operator allows unreadable changes to be skipped. It is the end of the binlog at

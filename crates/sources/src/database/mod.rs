@@ -18,31 +18,56 @@ use tailpost_config::{Pipeline, SourceConfig};
 use tailpost_core::report::finding::{Finding, FindingLevel};
 use tailpost_core::status::PipelineStatus;
 
+use crate::backfill::{RowSampler, Rows};
 use crate::cleanup::{self, CleanupContext};
-use crate::contract::Source;
 pub use crate::contract::{
-    Database, DatabaseDiscovery, DatabaseLeftovers, DatabaseRemovalStep, FirstStart, GivenPosition, GivenPositionError,
-    NeighbourPipeline, OwnershipEvidence, ReplayableLog, RowSampler, TemporaryReaderStart,
+    DatabaseDiscovery, DatabaseLeftovers, DatabaseRemovalStep, FirstStart, GivenPosition, GivenPositionError,
+    NeighbourPipeline, OwnershipEvidence, ReplayableLog, TemporaryReaderStart,
 };
+use crate::contract::{LogPositions, OutboxSizes, Removal, SetupCheck, Source, TemporaryReaders, TestEvents};
+use crate::mongodb::MongodbSource;
 use crate::mongodb::discovery::MongodbDiscovery;
+use crate::mysql::MysqlSource;
 use crate::mysql::discovery::MysqlDiscovery;
+use crate::postgres::PostgresSource;
 use crate::postgres::dev_slot::{DevSlot, SlotDatabase};
 use crate::postgres::discovery::PostgresDiscovery;
 pub use crate::postgres::{
     ReplaySlot, Slot, TemporaryPublication, create_temporary_publication, inherit_last_event_end_lsn,
 };
+use crate::sql::SqlDatabase;
 use crate::{PositionOrMarks, SourceError, backfill};
 
-pub(crate) fn source_of(config: &SourceConfig) -> &dyn Source {
+/// All that each source adapter can do.
+pub trait Database: Source + SetupCheck + LogPositions + TemporaryReaders + Removal + OutboxSizes + TestEvents {}
+
+impl Database for PostgresSource {}
+impl Database for MysqlSource {}
+impl Database for MongodbSource {}
+
+pub fn of(config: &SourceConfig) -> Box<dyn Database> {
     match config {
-        SourceConfig::Postgres(config) => &**config,
-        SourceConfig::Mysql(config) => &**config,
-        SourceConfig::Mongodb(config) => &**config,
+        SourceConfig::Postgres(config) => Box::new(PostgresSource::new(config)),
+        SourceConfig::Mysql(config) => Box::new(MysqlSource::new(config)),
+        SourceConfig::Mongodb(config) => Box::new(MongodbSource::new(config)),
     }
 }
 
-pub fn of(config: &SourceConfig) -> &dyn Database {
-    source_of(config)
+fn rows_of(config: &SourceConfig) -> Box<dyn Rows> {
+    match config {
+        SourceConfig::Postgres(config) => Box::new(PostgresSource::new(config).into_rows()),
+        SourceConfig::Mysql(config) => Box::new(MysqlSource::new(config).into_rows()),
+        SourceConfig::Mongodb(config) => Box::new(MongodbSource::new(config)),
+    }
+}
+
+/// Only an SQL database has a clean-up.
+fn sql_of(config: &SourceConfig) -> Option<Arc<dyn SqlDatabase>> {
+    match config {
+        SourceConfig::Postgres(config) => Some(Arc::new(PostgresSource::new(config))),
+        SourceConfig::Mysql(config) => Some(Arc::new(MysqlSource::new(config))),
+        SourceConfig::Mongodb(_) => None,
+    }
 }
 
 /// Only PostgreSQL has a slot and a publication, so they are no part of the contract.
@@ -75,7 +100,7 @@ pub fn discover(dsn: &DatabaseDsn) -> BoxFuture<'_, Result<Box<dyn DatabaseDisco
 }
 
 pub fn open_row_sampler(config: &SourceConfig) -> BoxFuture<'_, Result<Box<dyn RowSampler + '_>, SourceError>> {
-    source_of(config).open_sampler(config)
+    Box::pin(async move { rows_of(config).open_sampler(config).await })
 }
 
 /// Adds the lines of `tailpost check` about the old rows, a refill and the clean-up to those about the database.
@@ -86,26 +111,24 @@ pub fn check_rows<'a>(
     findings: &'a mut Vec<Finding>,
 ) -> BoxFuture<'a, ()> {
     Box::pin(async move {
-        let rows = source_of(&pipeline.source);
+        let rows = &*rows_of(&pipeline.source);
         let saved = beginning.and_then(|beginning| beginning.from.as_ref());
         let mut of_new_tables = backfill::check_new_tables(rows, pipeline, saved).await;
         // Only the checkpoint shows which tables are new. Failures stay, so that one run names all missing rights.
         of_new_tables.retain(|finding| beginning.is_some() || finding.verdict == FindingLevel::Bad);
         findings.extend(of_new_tables);
         findings.extend(backfill::check_refill(rows, pipeline, saved, findings).await);
-        if let Some(database) = rows.to_sql() {
+        if let Some(database) = sql_of(&pipeline.source) {
             findings.extend(cleanup::check_cleanup(&*database, pipeline).await);
         }
     })
 }
 
-impl CleanupContext {
-    /// Also returns the endless task that keeps the notes. `None` if the pipeline has no clean-up.
-    pub fn new(
-        pipeline: &Pipeline,
-        state_dir: &Path,
-        status: &Arc<PipelineStatus>,
-    ) -> Option<(Self, BoxFuture<'static, ()>)> {
-        Self::for_database(source_of(&pipeline.source).to_sql()?, pipeline, state_dir, status)
-    }
+/// Also returns the endless task that keeps the notes. `None` if the pipeline has no clean-up.
+pub fn cleanup_of(
+    pipeline: &Pipeline,
+    state_dir: &Path,
+    status: &Arc<PipelineStatus>,
+) -> Option<(CleanupContext, BoxFuture<'static, ()>)> {
+    CleanupContext::new(sql_of(&pipeline.source)?, pipeline, state_dir, status)
 }

@@ -6,15 +6,17 @@ use futures_util::future::BoxFuture;
 use tailpost_config::SourceConfig;
 use tailpost_stores::checkpoints::lock::CheckpointLock;
 
-use super::source_of;
+use super::{Database, rows_of};
 use crate::backfill::{
-    Backfill, BackfillPlan, BackfillPurpose, BeforeHalt, DecidedRefill, GapResponse, respond_to_halt,
+    Backfill, BackfillPlan, BackfillPurpose, BeforeHalt, DecidedRefill, GapResponse, Rows, respond_to_halt,
 };
 use crate::contract::{AcceptedGapEnd, StreamRequest};
 use crate::{LogChannel, PipelineIdentity, RecoveryOverride, SourceError, SourceOptions, TableCoverageReport};
 
-/// A source's configuration, and the state that it keeps across connections.
+/// A source adapter, and the state that it keeps across connections.
 pub struct SourceFactory {
+    source: Box<dyn Database>,
+    rows: Box<dyn Rows>,
     identity: Arc<PipelineIdentity>,
     accepted: AcceptedGapEnd,
     report: TableCoverageReport,
@@ -24,6 +26,8 @@ pub struct SourceFactory {
 impl SourceFactory {
     pub fn new(identity: PipelineIdentity, source: &SourceConfig, purpose: BackfillPurpose) -> Self {
         Self {
+            source: super::of(source),
+            rows: rows_of(source),
             identity: Arc::new(identity),
             accepted: AcceptedGapEnd::default(),
             report: TableCoverageReport::default(),
@@ -111,13 +115,7 @@ impl SourceFactory {
                 _ => BeforeHalt::Nothing,
             };
             let checkpoint = log.batches.last_sent_position();
-            let responding = Box::pin(respond_to_halt(
-                source_of(source),
-                &self.identity,
-                error,
-                checkpoint,
-                before,
-            ));
+            let responding = Box::pin(respond_to_halt(&*self.rows, &self.identity, error, checkpoint, before));
             let response = tokio::select! {
                 biased; // a stop must not hide an error that needs no look at the rows
                 response = responding => response,
@@ -142,7 +140,6 @@ impl SourceFactory {
         lock: &mut Option<CheckpointLock>,
         log: &mut LogChannel,
     ) -> Result<(), SourceError> {
-        let source = source_of(&self.backfill.source);
         loop {
             let backfill = Backfill::attach_to_log_channel(&self.backfill, options, refill.take(), log);
             let streaming = async {
@@ -154,11 +151,11 @@ impl SourceFactory {
                     accepted: &self.accepted,
                     lock,
                 };
-                let streamed = source.stream(request, log).await;
+                let streamed = self.source.stream(request, log).await;
                 log.notify_backfill_of_disconnect();
                 streamed
             };
-            let (streamed, backfilled) = tokio::join!(streaming, Box::pin(backfill.run(source)));
+            let (streamed, backfilled) = tokio::join!(streaming, Box::pin(backfill.run(&*self.rows)));
             if !backfilled.restore_log_channel(log, streamed)? {
                 return Ok(());
             }

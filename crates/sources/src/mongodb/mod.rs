@@ -3,11 +3,11 @@
 //! The server keeps nothing for a reader and locks nothing. So the checkpoint carries the facts that recognise the server,
 //! and the lock is in the checkpoint's store.
 
+mod adapter;
 mod assemble;
 mod backfill;
 mod change_stream;
 mod collections;
-mod database;
 pub(super) mod discovery;
 mod error;
 mod json;
@@ -23,6 +23,7 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
+pub use adapter::MongodbSource;
 use assemble::StreamAssembler;
 use bson::{Bson, Document};
 use collections::{Collection, documents_of};
@@ -173,7 +174,7 @@ async fn open_and_read_stream(
     if !log.is_start_position_known() {
         log.source_status.set_starting();
     }
-    let beginning = identity.load_start_position(config, log).await?;
+    let beginning = identity.load_start_position(&MongodbSource::new(config), log).await?;
     let facts = &ServerFacts::query(server, config).await?;
     let plan = Box::pin(OplogStart { server, config, facts }.plan(identity, &beginning, options.recovery)).await?;
     if let Some(notice) = plan

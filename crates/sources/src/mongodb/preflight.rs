@@ -16,6 +16,7 @@ use super::start::{OplogStart, ServerFacts};
 use super::{DocumentDecoder, MongodbError, reject_foreign_checkpoint};
 use crate::backfill::check_halt;
 use crate::contract::{DatabaseLeftovers, OwnershipEvidence};
+use crate::mongodb::MongodbSource;
 use crate::{PipelineIdentity, PositionOrMarks, RecoveryOverride, SourceError};
 
 const OPLOG: &str = "oplog";
@@ -101,7 +102,10 @@ async fn run_checks(
                     .map(|text| Finding::warning("first start", text)),
             );
         }
-        Err(error) => findings.extend(Box::pin(check_halt(config, identity, "start", error, Some(beginning))).await),
+        Err(error) => {
+            let rows = MongodbSource::new(config);
+            findings.extend(Box::pin(check_halt(&rows, identity, "start", error, Some(beginning))).await);
+        }
     }
     if config.start == MongodbStart::Latest {
         findings.extend(identity.checkpoint_loss_risk_warning(beginning.from.is_some()));

@@ -1,12 +1,12 @@
 //! The source that reads the row binlog of MySQL 8.0 and later, or MariaDB 10.6 and later.
 
+mod adapter;
 mod assemble;
 #[cfg(feature = "bench")]
 pub mod bench;
 mod binlog;
 mod byte_reader;
 mod connection;
-mod database;
 pub(super) mod discovery;
 mod error;
 mod history;
@@ -21,6 +21,7 @@ mod table_access;
 
 use std::sync::Arc;
 
+pub use adapter::MysqlSource;
 use assemble::{AssemblerOptions, BinlogAssembler};
 pub(crate) use binlog::RowsKind;
 use connection::server::Flavor;
@@ -39,7 +40,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 use tracing::Instrument;
 
-pub use crate::contract::AcceptedGapEnd;
+use crate::contract::AcceptedGapEnd;
 use crate::ownership::EarlierRun;
 use crate::renamed_outboxes::{RenamedOutboxes, RenamedRowPolicy};
 use crate::select::ChangeSelector;
@@ -48,9 +49,9 @@ use crate::{
     checkpoint_to_source_position,
 };
 
-/// Reads one server's binlog.
+/// Reads a server's binlog over one connection.
 #[derive(Debug)]
-pub struct MysqlSource {
+struct BinlogReader {
     config: Arc<config::MysqlSourceConfig>,
     identity: Arc<PipelineIdentity>,
     options: SourceOptions,
@@ -58,23 +59,7 @@ pub struct MysqlSource {
     report: TableCoverageReport,
 }
 
-impl MysqlSource {
-    pub fn new(
-        config: Arc<config::MysqlSourceConfig>,
-        identity: Arc<PipelineIdentity>,
-        options: SourceOptions,
-        accepted: AcceptedGapEnd,
-        report: TableCoverageReport,
-    ) -> Self {
-        Self {
-            config,
-            identity,
-            options,
-            accepted,
-            report,
-        }
-    }
-
+impl BinlogReader {
     async fn stream_binlog(&self, refused: Option<&MysqlError>, log: &mut LogChannel) -> Result<(), SourceError> {
         let stop = log.stop.clone();
         let (session, recovery, left_out, mut renamed_outboxes) = tokio::select! {
@@ -227,7 +212,8 @@ impl MysqlSource {
             endpoint: &locked.endpoint,
         };
         let admitting = async {
-            let beginning = identity.load_start_position(&*self.config, log).await?;
+            let rows = MysqlSource::new(&self.config).into_rows();
+            let beginning = identity.load_start_position(&rows, log).await?;
             let admission = ownership_check
                 .check_pipeline_may_start(beginning.from.as_ref(), beginning.marks.found, recovery)
                 .await?;
@@ -303,7 +289,7 @@ impl MysqlSource {
         Ok((connection, recovery, left_out, renamed_outboxes))
     }
 
-    pub async fn run(self, log: &mut LogChannel) -> Result<(), SourceError> {
+    async fn run(self, log: &mut LogChannel) -> Result<(), SourceError> {
         log.batches
             .reset_checkpoint_echo_filter(!self.config.state_tables.is_empty());
         let result = match self.stream_binlog(None, log).await {

@@ -33,10 +33,10 @@ use tailpost_core::report::shell::pipeline_arguments;
 use tailpost_core::scope::Scope;
 use tailpost_stores::marks::{EarlierRunSearch, FoundMarks, StateFileKind};
 use tokio::time::timeout;
+pub(crate) use unsent_rows::UnsentRows;
 
 use super::cleanup::DeleteUnpublishedTrigger;
 use super::{LogChannel, RecoveryOverride, SourceError};
-use crate::Rows;
 
 /// How long a start waits for its first look at a shared checkpoint. The checkpoint is compared again when it is claimed.
 const GLANCE: Duration = Duration::from_secs(3);
@@ -264,7 +264,7 @@ impl PipelineIdentity {
     /// Gets the start position as [`LogChannel::resolve_start_position`] does. Without one, searches for marks of earlier runs.
     pub(super) async fn load_start_position(
         &self,
-        rows: &dyn Rows,
+        rows: &dyn UnsentRows,
         log: &mut LogChannel,
     ) -> Result<PositionOrMarks, SourceError> {
         let beginning = self

@@ -2,17 +2,23 @@
 
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use tailpost_config::Pipeline;
 use tokio::time::timeout;
 
-use crate::Rows;
+use crate::SourceError;
+
+pub(crate) trait UnsentRows: Sync {
+    /// Calls `tell` for each outbox with rows that a start will not send, with its name and a text such as "20 rows".
+    fn count_unsent_rows(&self, tell: fn(String, String)) -> BoxFuture<'_, Result<(), SourceError>>;
+}
 
 /// The start waits for the count.
 const PATIENCE: Duration = Duration::from_secs(5);
 
 /// Must be called before the start position is chosen, so that it counts no row that the log will bring. Ignores
 /// failures, because a pipeline without a backfill needs no access to the rows.
-pub(crate) async fn warn_of_unsent_rows(rows: &dyn Rows, pipeline: &Pipeline) {
+pub(crate) async fn warn_of_unsent_rows(rows: &dyn UnsentRows, pipeline: &Pipeline) {
     if pipeline.existing_rows.is_none() && pipeline.backfill.is_none() && pipeline.source.selects_outbox_tables() {
         let _ = timeout(PATIENCE, rows.count_unsent_rows(warn_of_table)).await;
     }

@@ -1,11 +1,11 @@
 //! PostgreSQL 14 and later, by logical replication with pgoutput.
 
+mod adapter;
 mod admin_sql;
 mod assemble;
 #[cfg(feature = "bench")]
 pub mod bench;
 mod connection;
-mod database;
 pub(super) mod dev_slot;
 pub(super) mod discovery;
 mod error;
@@ -25,8 +25,8 @@ mod tests;
 
 use std::sync::Arc;
 
+pub use adapter::{PostgresSource, inherit_last_event_end_lsn};
 use assemble::PgoutputAssembler;
-pub use database::inherit_last_event_end_lsn;
 pub use error::PostgresError;
 pub use monitor::replay_slot::ReplaySlot;
 use monitor::{PostgresMonitor, PostgresObservation, StreamState};
@@ -48,9 +48,9 @@ use crate::{LogChannel, PipelineIdentity, SourceError, SourceOptions, TableCover
 /// The oldest supported version, as `server_version_num`. pgoutput sends logical messages since PostgreSQL 14.
 const OLDEST_VERSION: u32 = 140_000;
 
-/// The source that reads one PostgreSQL replication slot.
+/// Reads a replication slot over one connection.
 #[derive(Debug)]
-pub struct PostgresSource {
+struct SlotReader {
     config: Arc<config::PostgresSourceConfig>,
     identity: Arc<PipelineIdentity>,
     options: SourceOptions,
@@ -59,22 +59,7 @@ pub struct PostgresSource {
     refused: Option<String>,
 }
 
-impl PostgresSource {
-    pub fn new(
-        config: Arc<config::PostgresSourceConfig>,
-        identity: Arc<PipelineIdentity>,
-        options: SourceOptions,
-        report: TableCoverageReport,
-    ) -> Self {
-        Self {
-            config,
-            identity,
-            options,
-            report,
-            refused: None,
-        }
-    }
-
+impl SlotReader {
     async fn stream_wal(&self, log: &mut LogChannel) -> Result<(), SourceError> {
         let selector = ChangeSelector::for_postgres(&self.config);
         let stop = log.stop.clone();
@@ -172,7 +157,7 @@ impl PostgresSource {
         Ok(result.map(drop)?)
     }
 
-    pub async fn run(self, log: &mut LogChannel) -> Result<(), SourceError> {
+    async fn run(self, log: &mut LogChannel) -> Result<(), SourceError> {
         log.batches
             .reset_checkpoint_echo_filter(!self.config.state_tables.is_empty());
         Box::pin(self.stream_wal(log)).await

@@ -7,7 +7,8 @@ use bytes::Bytes;
 use tailpost_core::position::{DatabaseKind, HighestKeys, Horizon, LogCoordinates, Position, RowsBeforeGap};
 
 use super::{Partitions, SqlDialect, TableDescription, TableError, TimeColumn};
-use crate::{LockWatch, LogEnd, SourceError};
+use crate::backfill::LockWatch;
+use crate::{LogEnd, SourceError};
 
 /// A row of a query's result. `None` is NULL. A binary value has the form in which its server sends it.
 pub(crate) type QueryRow = Vec<Option<Bytes>>;

@@ -19,6 +19,7 @@ pub(crate) use connection::{
 pub use dialect::SqlDialect;
 use explain::PlannedSort;
 pub(crate) use partitions::{OldPartition, PartitionAttachment, Partitions};
+pub(crate) use rows::SqlRows;
 pub use statements::TimeRange;
 pub(crate) use statements::join_with_and;
 pub(crate) use table::{CatalogColumn, ColumnUse, TableDescription, TimeColumn};

@@ -13,9 +13,10 @@ use tailpost_core::time::future::{SampledTimes, TimeColumnType, columns_with_fut
 
 use super::backfill::chunks::row_to_change;
 use super::{ColumnUse, TableConnection, TableDescription};
+use crate::SourceError;
+use crate::backfill::RowSampler;
 use crate::backfill::sample::{SampledRows, TableSample, UnreadRows, WantedRows};
 use crate::layouts::LayoutUnpacker;
-use crate::{RowSampler, SourceError};
 
 pub(super) struct SqlRowSampler<'a> {
     source: &'a SourceConfig,

@@ -22,7 +22,7 @@ use tailpost_core::skip::{SkipCounts, SkipReason};
 
 use super::layouts::LayoutUnpacker;
 use super::select::ChangeSelector;
-use crate::database::source_of;
+use crate::database;
 
 pub struct TestLog<'f> {
     file: &'f TestFile,
@@ -40,7 +40,7 @@ struct LoggedChange {
 
 impl<'f> TestLog<'f> {
     pub fn new(file: &'f TestFile) -> Result<Self, ConfigError> {
-        let (database, selector) = source_of(&file.pipeline.source).select_test_events();
+        let (database, selector) = database::of(&file.pipeline.source).select_test_events();
         let database = match database {
             DatabaseKind::Mysql if file.is_mariadb => DatabaseKind::Mariadb,
             other => other,
@@ -164,7 +164,8 @@ impl<'f> TestLog<'f> {
                 row.table
             )
         };
-        let Some(documents) = source_of(&self.file.pipeline.source).as_document_store() else {
+        let source = database::of(&self.file.pipeline.source);
+        let Some(documents) = source.as_document_store() else {
             let change = self
                 .tables
                 .get(row.table.as_str())

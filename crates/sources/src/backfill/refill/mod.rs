@@ -20,8 +20,9 @@ use tailpost_core::report::diagnosis::Diagnosis;
 use tailpost_core::report::error_text::error_chain;
 use tailpost_core::report::plural::count_of;
 
+use crate::backfill::Rows;
 use crate::error::{GapKind, WayKind};
-use crate::{PipelineIdentity, RecoveryAction, Rows, SourceError, TableError};
+use crate::{PipelineIdentity, RecoveryAction, SourceError, TableError};
 
 /// A halt names no more doubts than this.
 const MOST_NAMED_DOUBTS: usize = 5;

@@ -9,7 +9,8 @@ use tailpost_core::report::finding::Finding;
 use super::doubts::{RowsToRefill, doubts_about_pipeline};
 use super::survey::{PipelinePast, RefillOutlook};
 use super::{BeforeHalt, RefillDecision, explain_obstacle, gather_facts, offer_refill};
-use crate::{PipelineIdentity, PositionOrMarks, RecoveryAction, Rows, SourceError};
+use crate::backfill::Rows;
+use crate::{PipelineIdentity, PositionOrMarks, RecoveryAction, SourceError};
 
 const REFILL: &str = "refill";
 

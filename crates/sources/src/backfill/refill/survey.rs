@@ -10,10 +10,10 @@ use tailpost_core::row::Table;
 
 use super::bounds::OutboxPast;
 use super::doubts::{OutboxOutlook, RowsToRefill, doubts_about_pipeline};
-use crate::backfill::ExistingRowsDecision;
 use crate::backfill::plan::{BackfillPlan, BackfillPurpose};
+use crate::backfill::{ExistingRowsDecision, Rows};
 use crate::error::GapKind;
-use crate::{RecoveryOverride, Rows, SourceError, TableError};
+use crate::{RecoveryOverride, SourceError, TableError};
 
 /// What the refill of one gap would do.
 #[derive(Debug, Default)]

@@ -9,6 +9,8 @@ mod replay;
 mod sample;
 mod snapshot;
 
+use std::sync::Arc;
+
 use futures_util::future::BoxFuture;
 pub(super) use plan::parse_filter;
 use sample::DocumentSampler;
@@ -20,12 +22,14 @@ use tailpost_core::report::plural::count_of;
 use tailpost_core::row::CellValue;
 
 use super::collections::fetch_outbox_sizes;
-use crate::backfill::BackfillPlan;
+use crate::SourceError;
 use crate::backfill::inserted::identity_of_key;
 use crate::backfill::log_redirect::BackfillChannels;
 use crate::backfill::preflight::ExistingRowsCheck;
 use crate::backfill::refill::survey::{PipelinePast, RefillOutlook, RefillSurvey};
-use crate::{RowSampler, Rows, Snapshot, SourceError};
+use crate::backfill::{BackfillPlan, RowSampler, Rows, Snapshot};
+use crate::mongodb::MongodbSource;
+use crate::ownership::UnsentRows;
 
 /// `None` unless the change is an insert. The number 1 and the text `1` are different keys.
 fn document_identity(change: &Change) -> Option<RowIdentity> {
@@ -38,40 +42,46 @@ fn document_identity(change: &Change) -> Option<RowIdentity> {
     ))
 }
 
-impl Rows for MongodbSourceConfig {
+impl Rows for MongodbSource {
     fn take_snapshot<'a: 'b, 'b>(
         &'a self,
         plan: &'a BackfillPlan,
         start: &'b BackfillChannels,
     ) -> BoxFuture<'b, Result<Box<dyn Snapshot + 'a>, SourceError>> {
-        Box::pin(async move { Ok(Box::new(DocumentSnapshot::take(self, plan, start).await?) as _) })
+        Box::pin(async move { Ok(Box::new(DocumentSnapshot::take(&self.config, plan, start).await?) as _) })
     }
 
     fn survey_gap<'a>(&'a self, past: PipelinePast<'a>) -> BoxFuture<'a, Result<RefillSurvey, SourceError>> {
-        Box::pin(refill::survey_gap(past, self))
+        Box::pin(refill::survey_gap(past, &self.config))
     }
 
     fn look_ahead<'a>(&'a self, past: PipelinePast<'a>) -> BoxFuture<'a, Result<RefillOutlook, SourceError>> {
-        Box::pin(refill::look_ahead(past, self))
+        Box::pin(refill::look_ahead(past, &self.config))
     }
 
     fn check_existing_rows<'a>(&'a self, check: ExistingRowsCheck<'a>) -> BoxFuture<'a, Result<(), SourceError>> {
-        Box::pin(preflight::check_existing_documents(self, check))
+        Box::pin(preflight::check_existing_documents(&self.config, check))
     }
 
+    fn open_sampler<'a: 'b, 'b>(
+        &'b self,
+        _source: &'a SourceConfig,
+    ) -> BoxFuture<'b, Result<Box<dyn RowSampler + 'a>, SourceError>> {
+        Box::pin(async move { Ok(Box::new(DocumentSampler::connect(Arc::clone(&self.config)).await?) as _) })
+    }
+}
+
+impl UnsentRows for MongodbSource {
     fn count_unsent_rows(&self, tell: fn(String, String)) -> BoxFuture<'_, Result<(), SourceError>> {
         Box::pin(async move {
-            for size in fetch_outbox_sizes(self).await?.iter().filter(|size| size.rows > 0) {
+            for size in fetch_outbox_sizes(&self.config)
+                .await?
+                .iter()
+                .filter(|size| size.rows > 0)
+            {
                 tell(size.table.to_string(), count_of(size.rows, "documents"));
             }
             Ok(())
         })
-    }
-
-    fn open_sampler<'a>(
-        &'a self,
-        _source: &'a SourceConfig,
-    ) -> BoxFuture<'a, Result<Box<dyn RowSampler + 'a>, SourceError>> {
-        Box::pin(async move { Ok(Box::new(DocumentSampler::connect(self).await?) as _) })
     }
 }

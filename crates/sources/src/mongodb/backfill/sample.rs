@@ -10,18 +10,19 @@ use tailpost_core::position::{BackfilledRow, DatabaseKind, EventPosition, RowIde
 
 use super::document_identity;
 use super::plan::parse_filter;
+use crate::SourceError;
+use crate::backfill::RowSampler;
 use crate::backfill::sample::{RowChoice, SampledRows, TableSample, UnreadRows, WantedRows};
 use crate::mongodb::{Collection, DocumentDecoder, MongodbServer};
-use crate::{RowSampler, SourceError};
 
-pub(super) struct DocumentSampler<'a> {
-    config: &'a MongodbSourceConfig,
+pub(super) struct DocumentSampler {
+    config: Arc<MongodbSourceConfig>,
     server: MongodbServer,
     collections: std::vec::IntoIter<Collection>,
 }
 
-impl<'a> DocumentSampler<'a> {
-    pub(super) async fn connect(config: &'a MongodbSourceConfig) -> Result<Self, SourceError> {
+impl DocumentSampler {
+    pub(super) async fn connect(config: Arc<MongodbSourceConfig>) -> Result<Self, SourceError> {
         let server = MongodbServer::connect(&config.dsn).await?;
         let collections = server.list_outboxes(&config.outbox).await?.into_iter();
         Ok(Self {
@@ -33,7 +34,7 @@ impl<'a> DocumentSampler<'a> {
 }
 
 #[async_trait]
-impl RowSampler for DocumentSampler<'_> {
+impl RowSampler for DocumentSampler {
     fn remaining_table_count(&self) -> usize {
         self.collections.len()
     }
@@ -49,7 +50,7 @@ impl RowSampler for DocumentSampler<'_> {
             }
             Err(error) => Err(error),
         };
-        let mut decoder = DocumentDecoder::new(self.config);
+        let mut decoder = DocumentDecoder::new(&self.config);
         let rows = documents.map(|documents| SampledRows {
             count: documents.len(),
             is_complete: documents.len() < wanted.most

@@ -19,11 +19,11 @@ use super::plan::CollectionToRead;
 use super::replay::ReplayedDocuments;
 use crate::backfill::log_redirect::BackfillChannels;
 use crate::backfill::row_sender::{RowSender, SnapshotRow};
-use crate::backfill::{BackfillPlan, RowReplay};
+use crate::backfill::{BackfillPlan, InsertIdentifier, RowReplay, Snapshot};
 use crate::mongodb::collections::ReadTime;
 use crate::mongodb::{Collection, DocumentDecoder, MongodbError, MongodbServer, documents_of};
 use crate::table_progress::with_progress;
-use crate::{InsertIdentifier, LogEnd, Snapshot, SourceError, TableError};
+use crate::{LogEnd, SourceError, TableError};
 
 pub(super) struct DocumentSnapshot<'a> {
     config: &'a MongodbSourceConfig,

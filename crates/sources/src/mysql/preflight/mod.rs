@@ -22,6 +22,7 @@ use super::start::ownership::BinlogOwnershipCheck;
 use super::start::session::{is_full_row_image, register_as_replica};
 use super::stream::semi_sync::SemiSyncWaitPoint;
 use crate::contract::FirstStart;
+use crate::mysql::MysqlSource;
 use crate::{PipelineIdentity, PositionOrMarks};
 
 /// The server's error codes.
@@ -128,7 +129,8 @@ async fn connect_and_run_setup_checks(
         ))
         .await
     {
-        let checking = crate::backfill::check_halt(config, identity, "binlog", error.into(), Some(beginning));
+        let rows = MysqlSource::new(config).into_rows();
+        let checking = crate::backfill::check_halt(&rows, identity, "binlog", error.into(), Some(beginning));
         findings.extend(Box::pin(checking).await);
     }
     tables::check_table_selection(&mut client, config, &facts, first_start.is_some(), findings).await?;

@@ -11,10 +11,11 @@ use tailpost_clients::mysql::MysqlClientError;
 use tailpost_clients::mysql::client::MysqlClient;
 use tokio::time::sleep;
 
+use crate::SourceError;
+use crate::backfill::LockWatch;
 use crate::mysql::connection::endpoint::MysqlEndpoint;
 use crate::mysql::error::MysqlError;
 use crate::sql::{TableDescription, TableError};
-use crate::{LockWatch, SourceError};
 
 pub(crate) const ER_LOCK_WAIT_TIMEOUT: u16 = 1205;
 const ACTION: &str = "look for a migration that waits for the snapshot";

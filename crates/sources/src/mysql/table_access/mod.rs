@@ -32,11 +32,12 @@ use super::error::MysqlError;
 use super::history::schema::{SchemaConnection, TablePresence, quoted_table_name};
 use super::monitor::coverage::{self, ListedTable};
 use super::monitor::horizon::{self, TransactionList};
+use crate::backfill::LockWatch;
 use crate::horizons::HorizonWatch;
 use crate::mysql::connection::role::{ReplicationRole, ReplicationStatus};
 use crate::select::ChangeSelector;
 use crate::sql::{DeleteOutcome, QueryRow, SqlConnection, SqlDialect, TableDescription, TableError, TimeColumn};
-use crate::{LockWatch, LogEnd, SourceError};
+use crate::{LogEnd, SourceError};
 
 const READ: &str = "read a table's rows";
 const COMMIT_POLL: Duration = Duration::from_millis(50);

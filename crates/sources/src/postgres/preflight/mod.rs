@@ -22,6 +22,7 @@ use super::start::ownership::SlotOwnershipCheck;
 use super::start::wal_level;
 use super::stream::synchronous;
 use super::{OLDEST_VERSION, publication};
+use crate::postgres::PostgresSource;
 use crate::table_coverage::StoppedReplica;
 use crate::{PipelineIdentity, PositionOrMarks, RecoveryAction, backfill};
 
@@ -140,7 +141,8 @@ async fn check_server(
     if let Err(error) =
         start::add_slot_findings(ownership_check, (client, connect), slot.as_ref(), beginning, findings).await
     {
-        findings.extend(Box::pin(backfill::check_halt(config, identity, "slot", error.into(), beginning)).await);
+        let rows = PostgresSource::new(config).into_rows();
+        findings.extend(Box::pin(backfill::check_halt(&rows, identity, "slot", error.into(), beginning)).await);
     }
     Ok(())
 }

@@ -29,7 +29,7 @@ use crate::postgres::publication::age::check_publication_predates_slot;
 use crate::postgres::publication::{PublicationCoverage, readers};
 use crate::postgres::stream::socket::ReplicationSocket;
 use crate::postgres::stream::starter::ReplicationStarter;
-use crate::postgres::{PostgresSource, publication};
+use crate::postgres::{PostgresSource, SlotReader, publication};
 use crate::select::ChangeSelector;
 use crate::{LogChannel, PositionOrMarks, RecoveryOverride, SourceError, checkpoint_to_source_position};
 
@@ -62,7 +62,7 @@ pub(crate) struct StreamStart {
 
 /// Starts a stream on the first usable server of the DSN.
 pub(crate) async fn open_wal_stream(
-    source: &PostgresSource,
+    source: &SlotReader,
     selector: &ChangeSelector,
     log: &mut LogChannel,
 ) -> Result<PostgresConnection, SourceError> {
@@ -85,7 +85,7 @@ pub(crate) async fn open_wal_stream(
 
 /// The settings shared by the attempts to open a stream on each of the DSN's servers.
 struct StreamOpener<'a> {
-    source: &'a PostgresSource,
+    source: &'a SlotReader,
     config: &'a Arc<config::PostgresSourceConfig>,
     source_status: SourceStatus,
     backfill: Option<Arc<BackfillPlan>>,
@@ -149,8 +149,9 @@ impl StreamOpener<'_> {
                 .await?;
             (beginning, ReplicationPhase::Holding(link))
         } else {
+            let rows = PostgresSource::new(self.config).into_rows();
             (
-                identity.load_start_position(&**self.config, log).await?,
+                identity.load_start_position(&rows, log).await?,
                 ReplicationPhase::Asking { client, has_checkpoint },
             )
         };

@@ -12,6 +12,7 @@ use tailpost_core::position::Lsn;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 use tokio_postgres::error::SqlState;
 
+use crate::postgres::PostgresSource;
 use crate::postgres::connection::control::{ControlConnection, is_slot_lost_or_at_risk};
 use crate::postgres::error::PostgresError;
 use crate::postgres::stream::socket::{ReplicationSocket, STATUS_INTERVAL};
@@ -37,7 +38,8 @@ pub(crate) async fn await_start_position(
     let mut timer = interval(STATUS_INTERVAL);
     timer.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let slot = config.slot.as_str();
-    let beginning = identity.load_start_position(config, log);
+    let rows = PostgresSource::new(config).into_rows();
+    let beginning = identity.load_start_position(&rows, log);
     tokio::pin!(beginning);
     loop {
         tokio::select! {

@@ -6,10 +6,11 @@ use async_trait::async_trait;
 use tokio::time::sleep;
 
 use super::PostgresTableConnection;
+use crate::backfill::LockWatch;
 use crate::postgres::connection::control::{ControlConnection, first_cell};
 use crate::postgres::error::PostgresError;
 use crate::postgres::stream::starter::ReplicationStarter;
-use crate::{LockWatch, SourceError, TableError};
+use crate::{SourceError, TableError};
 
 const ACTION: &str = "look for a migration that waits for the snapshot";
 const PAUSE: Duration = Duration::from_millis(100);

@@ -25,11 +25,12 @@ use super::connection::server_choice::{ConnectedServer, UsableServerSearch};
 use super::error::PostgresError;
 use super::publication::PublicationCoverage;
 use super::stream::starter::ReplicationStarter;
+use crate::backfill::LockWatch;
 use crate::select::ChangeSelector;
 use crate::sql::{
     DeleteOutcome, Partitions, QueryRow, SqlConnection, SqlDialect, TableDescription, TableError, TimeColumn,
 };
-use crate::{LockWatch, LogEnd, SourceError};
+use crate::{LogEnd, SourceError};
 
 const READ: &str = "read a table's rows";
 const COMMIT_POLL: Duration = Duration::from_millis(50);

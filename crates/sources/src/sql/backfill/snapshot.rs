@@ -14,12 +14,12 @@ use tokio::time::timeout;
 use super::chunks::ChunkReader;
 use super::keys::KeyPageReader;
 use super::plan::TableToBackfill;
-use crate::backfill::BackfillPlan;
 use crate::backfill::log_redirect::BackfillChannels;
 use crate::backfill::row_sender::RowSender;
+use crate::backfill::{BackfillPlan, InsertIdentifier, LockWatch, Snapshot};
 use crate::sql::{TableConnection, TableDescription, TableError};
 use crate::table_progress::with_progress;
-use crate::{InsertIdentifier, LockWatch, LogEnd, Snapshot, SourceError};
+use crate::{LogEnd, SourceError};
 
 /// How long the wait for open transactions may take before a warning is logged.
 const COMMIT_PATIENCE: Duration = Duration::from_secs(5);

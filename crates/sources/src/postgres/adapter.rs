@@ -1,4 +1,4 @@
-//! PostgreSQL's side of the contract.
+//! [`PostgresSource`] implements the contract of a source.
 
 use std::sync::Arc;
 use std::time::SystemTime;
@@ -16,69 +16,77 @@ use super::connection::control::quote_identifier;
 use super::monitor::outbox_size;
 use super::start::log_end::{ReadableLog, query_readable_lsn_range};
 use super::table_access::PostgresTableConnection;
-use super::{PostgresSource, leftovers, preflight};
+use super::{SlotReader, leftovers, preflight};
 use crate::contract::{
-    Database, DatabaseLeftovers, FirstStart, GivenPosition, GivenPositionError, OwnershipEvidence, ReplayableLog,
-    Source, StreamRequest, TemporaryReaderStart,
+    DatabaseLeftovers, FirstStart, GivenPosition, GivenPositionError, LogPositions, OutboxSizes, OwnershipEvidence,
+    Removal, ReplayableLog, SetupCheck, Source, StreamRequest, TemporaryReaderStart, TemporaryReaders, TestEvents,
 };
 use crate::select::ChangeSelector;
-use crate::sql::{SqlDatabase, TableConnection, connect_and_query_log_end};
+use crate::sql::{SqlDatabase, SqlRows, TableConnection, connect_and_query_log_end};
 use crate::{LogChannel, LogEnd, PipelineIdentity, PositionOrMarks, SourceError};
 
-impl Source for PostgresSourceConfig {
+/// The adapter for PostgreSQL.
+#[derive(Debug)]
+pub struct PostgresSource {
+    config: Arc<PostgresSourceConfig>,
+}
+
+impl PostgresSource {
+    pub fn new(config: &PostgresSourceConfig) -> Self {
+        Self {
+            config: Arc::new(config.clone()),
+        }
+    }
+
+    pub fn into_rows(self) -> SqlRows {
+        SqlRows(Arc::new(self))
+    }
+}
+
+impl Source for PostgresSource {
     fn stream<'a>(
         &'a self,
         request: StreamRequest<'a>,
         log: &'a mut LogChannel,
     ) -> BoxFuture<'a, Result<(), SourceError>> {
         Box::pin(async move {
-            let source = PostgresSource {
-                config: Arc::new(self.clone()),
+            let reader = SlotReader {
+                config: Arc::clone(&self.config),
                 identity: Arc::clone(request.identity),
                 options: request.options,
                 report: request.report.clone(),
                 refused: request.refused.map(str::to_owned),
             };
-            Box::pin(source.run(log)).await
+            Box::pin(reader.run(log)).await
         })
-    }
-
-    fn select_test_events(&self) -> (DatabaseKind, ChangeSelector) {
-        (DatabaseKind::Postgres, ChangeSelector::for_postgres(self))
-    }
-
-    fn to_sql(&self) -> Option<Arc<dyn SqlDatabase>> {
-        Some(Arc::new(self.clone()))
     }
 }
 
 #[async_trait]
-impl SqlDatabase for PostgresSourceConfig {
+impl SqlDatabase for PostgresSource {
     async fn connect_to_tables(&self) -> Result<TableConnection, SourceError> {
-        Ok(Box::new(PostgresTableConnection::connect(self).await?))
+        Ok(Box::new(PostgresTableConnection::connect(&self.config).await?))
     }
 }
 
-impl Database for PostgresSourceConfig {
+impl SetupCheck for PostgresSource {
     fn check_setup<'a>(
         &'a self,
         identity: &'a PipelineIdentity,
         _first_start: Option<FirstStart<'a>>,
         beginning: Option<&'a PositionOrMarks>,
     ) -> BoxFuture<'a, Vec<Finding>> {
-        Box::pin(preflight::check_postgres_setup(self, identity, beginning))
+        Box::pin(preflight::check_postgres_setup(&self.config, identity, beginning))
     }
 
     fn query_account(&self) -> BoxFuture<'_, Option<String>> {
-        Box::pin(async move { self.dsn.config.get_user().map(quote_identifier) })
+        Box::pin(async move { self.config.dsn.config.get_user().map(quote_identifier) })
     }
+}
 
+impl LogPositions for PostgresSource {
     fn query_log_end(&self) -> BoxFuture<'_, Result<LogEnd, SourceError>> {
         Box::pin(connect_and_query_log_end(self))
-    }
-
-    fn fetch_outbox_sizes(&self) -> BoxFuture<'_, Result<Vec<OutboxSize>, SourceError>> {
-        Box::pin(async move { Ok(outbox_size::fetch_outbox_sizes(self).await?) })
     }
 
     fn resolve_position(&self, given: GivenPosition) -> BoxFuture<'_, Result<Position, GivenPositionError>> {
@@ -95,11 +103,13 @@ impl Database for PostgresSourceConfig {
                     expected: "--lsn",
                 });
             };
-            let ReadableLog { start, end } = query_readable_lsn_range(self).await.map_err(SourceError::from)?;
+            let ReadableLog { start, end } = query_readable_lsn_range(&self.config)
+                .await
+                .map_err(SourceError::from)?;
             if lsn > end.base {
                 return Err(GivenPositionError::BeyondLog { lsn, end: end.base });
             }
-            let slot = self.slot.clone();
+            let slot = self.config.slot.clone();
             match start {
                 None => Err(GivenPositionError::NoSlot { lsn, slot }),
                 Some(start) if lsn < start => Err(GivenPositionError::BeforeSlot { lsn, slot, start }),
@@ -116,9 +126,11 @@ impl Database for PostgresSourceConfig {
     fn require_own_position(&self, position: &Position) -> Result<(), GivenPositionError> {
         GivenPositionError::unless_position_is_of(GivenPositionError::POSTGRES, position)
     }
+}
 
+impl TemporaryReaders for PostgresSource {
     fn keeps_log_before_checkpoint(&self) -> bool {
-        self.replay_keep.is_some()
+        self.config.replay_keep.is_some()
     }
 
     fn find_replayable_log<'a>(
@@ -128,7 +140,7 @@ impl Database for PostgresSourceConfig {
         run: &'a FirstRun,
     ) -> BoxFuture<'a, Result<ReplayableLog, SourceError>> {
         Box::pin(async move {
-            let keep = self.replay_keep.unwrap_or_default();
+            let keep = self.config.replay_keep.unwrap_or_default();
             let now_us = Timestamp::now().as_microsecond();
             let previous = checkpoint
                 .reader_identity()
@@ -149,26 +161,41 @@ impl Database for PostgresSourceConfig {
     fn to_temporary_reader(&self, command: &str, start: &TemporaryReaderStart) -> SourceConfig {
         let (slot_kind, start) = match start {
             TemporaryReaderStart::LogEnd => (SlotKind::Temporary, PostgresStart::Latest),
-            TemporaryReaderStart::ReplaySlot => {
-                (SlotKind::CopyOfReplay(self.replay_slot_name()), PostgresStart::Earliest)
-            }
-            _ => (SlotKind::CopyOfMain(self.slot.clone()), PostgresStart::Earliest),
+            TemporaryReaderStart::ReplaySlot => (
+                SlotKind::CopyOfReplay(self.config.replay_slot_name()),
+                PostgresStart::Earliest,
+            ),
+            _ => (SlotKind::CopyOfMain(self.config.slot.clone()), PostgresStart::Earliest),
         };
-        SourceConfig::Postgres(Box::new(Self {
+        SourceConfig::Postgres(Box::new(PostgresSourceConfig {
             slot_kind,
             start,
             slot: format!("tailpost_{command}_{:08x}", rand::random::<u32>()),
             create: false,
             failover: false,
-            ..self.clone()
+            ..PostgresSourceConfig::clone(&self.config)
         }))
     }
+}
 
+impl Removal for PostgresSource {
     fn find_objects_to_remove<'a>(
         &'a self,
         evidence: OwnershipEvidence<'a>,
     ) -> BoxFuture<'a, Result<DatabaseLeftovers, SourceError>> {
-        Box::pin(async move { Ok(leftovers::find_objects_to_remove(self, evidence).await?) })
+        Box::pin(async move { Ok(leftovers::find_objects_to_remove(&self.config, evidence).await?) })
+    }
+}
+
+impl OutboxSizes for PostgresSource {
+    fn fetch_outbox_sizes(&self) -> BoxFuture<'_, Result<Vec<OutboxSize>, SourceError>> {
+        Box::pin(async move { Ok(outbox_size::fetch_outbox_sizes(&self.config).await?) })
+    }
+}
+
+impl TestEvents for PostgresSource {
+    fn select_test_events(&self) -> (DatabaseKind, ChangeSelector) {
+        (DatabaseKind::Postgres, ChangeSelector::for_postgres(&self.config))
     }
 }
 
