@@ -9,6 +9,7 @@ pub mod dead_letter;
 pub mod delivery;
 pub mod event;
 pub mod failpoint;
+pub mod float_text;
 pub mod hex;
 pub mod histogram;
 pub mod position;

@@ -7,7 +7,7 @@ use tailpost_core::batch::LogBatch;
 use tailpost_core::position::Position;
 use tailpost_core::status::{PipelineStatus, SourceStatus};
 use tailpost_relay::supervisor::new_pipeline_status;
-use tailpost_sources::backfill::BackfillPurpose;
+use tailpost_sources::backfill_plan::BackfillPurpose;
 use tailpost_sources::database::SourceFactory;
 use tailpost_sources::replay::ReplayFilter;
 use tailpost_sources::{BatchSender, LogChannel, RecoveryOverride, SourceError, SourceOptions, StartPositionSource};

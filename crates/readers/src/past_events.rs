@@ -7,9 +7,10 @@ use tailpost_config::{ErrorPolicy, Pipeline, ProcessorConfig};
 use tailpost_core::position::{BackfillPosition, Position};
 use tailpost_processors::{DeadLetteredEvents, ProcessorChain, WantedEventIds};
 use tailpost_sources::TimeRange;
-use tailpost_sources::backfill::{BackfillPurpose, RowReplay};
+use tailpost_sources::backfill_plan::BackfillPurpose;
 use tailpost_sources::cleanup::KeptRowSet;
 use tailpost_sources::database::TemporaryReaderStart;
+use tailpost_sources::replay::rows::RowReplay;
 use tailpost_sources::replay::{PublishHistory, PublishedRange, ReplayFilter, SharedReplayFindings};
 
 use super::direct_source::SourcePlan;
@@ -75,7 +76,7 @@ impl PastEventSelection {
                 SourcePlan {
                     purpose: BackfillPurpose::Replay(Box::new(rows)),
                     from: Some(Position::Backfill(Box::new(from))),
-                    filter: kept.clone().map(ReplayFilter::Kept),
+                    filter: kept.clone().map(|rows| ReplayFilter::Kept(rows)),
                 }
             }
             ReplayOrigin::Log(_) => {

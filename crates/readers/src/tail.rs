@@ -10,7 +10,7 @@ use tailpost_core::status::PipelineStatus;
 use tailpost_relay::supervisor::without_checkpoint::{NullCheckpointStore, run_without_checkpoint};
 use tailpost_relay::supervisor::{PartsFactory, PipelineError, SinkIndex, new_pipeline_status};
 use tailpost_sinks::{AnySink, SinkError, SinkFactory};
-use tailpost_sources::backfill::BackfillPurpose;
+use tailpost_sources::backfill_plan::BackfillPurpose;
 use tailpost_sources::database::{self, SourceFactory, TemporaryReaderStart};
 use tailpost_sources::{LogChannel, SourceError, SourceOptions};
 use tailpost_stores::checkpoints::CheckpointError;

@@ -27,7 +27,7 @@ pub struct ChangeSelector {
 }
 
 impl ChangeSelector {
-    pub(super) fn for_postgres(config: &config::PostgresSourceConfig) -> Self {
+    pub(crate) fn for_postgres(config: &config::PostgresSourceConfig) -> Self {
         let selector = Self {
             outbox_fields: config.outbox_fields.clone(),
             ..Self::from_patterns(
@@ -42,11 +42,11 @@ impl ChangeSelector {
     }
 
     /// Whether the rows of an outbox must come with their keys, for the clean-up.
-    pub(super) fn needs_outbox_keys(&self) -> bool {
+    pub(crate) fn needs_outbox_keys(&self) -> bool {
         self.outbox_fields.is_row_cleanup_enabled()
     }
 
-    pub(super) fn for_mysql(config: &config::MysqlSourceConfig) -> Self {
+    pub(crate) fn for_mysql(config: &config::MysqlSourceConfig) -> Self {
         let selector = Self {
             narrowed_outbox: config.narrowed_outbox.clone(),
             outbox_fields: config.outbox_fields.clone(),
@@ -57,11 +57,11 @@ impl ChangeSelector {
             .without_state_tables(&config.state_tables)
     }
 
-    pub(super) fn for_mongodb(config: &config::MongodbSourceConfig) -> Self {
+    pub(crate) fn for_mongodb(config: &config::MongodbSourceConfig) -> Self {
         Self::from_patterns(Vec::new(), config.outbox.clone(), Vec::new()).with_on_update(config.on_update)
     }
 
-    pub(super) fn from_patterns(
+    pub(crate) fn from_patterns(
         prefixes: Vec<PrefixPattern>,
         outbox_tables: Vec<NamePattern>,
         tables: Vec<NamePattern>,
@@ -85,16 +85,16 @@ impl ChangeSelector {
     }
 
     /// Sets how UPDATEs of outbox rows are handled.
-    pub(super) fn with_on_update(self, on_update: OnUpdate) -> Self {
+    pub(crate) fn with_on_update(self, on_update: OnUpdate) -> Self {
         Self { on_update, ..self }
     }
 
-    pub(super) fn with_name_case(self, name_case: NameCase) -> Self {
+    pub(crate) fn with_name_case(self, name_case: NameCase) -> Self {
         Self { name_case, ..self }
     }
 
     /// Counts the skipped events of these earlier patterns as left out. Call it after [`Self::with_name_case`].
-    pub(super) fn with_earlier_patterns(self, earlier: &Scope) -> Self {
+    pub(crate) fn with_earlier_patterns(self, earlier: &Scope) -> Self {
         let names = |patterns: &BTreeSet<String>| {
             patterns
                 .iter()
@@ -111,7 +111,7 @@ impl ChangeSelector {
     }
 
     /// The reason to skip a message whose prefix is not selected.
-    pub(super) fn skip_reason_for_unselected_prefix(&self, prefix: &str) -> SkipReason {
+    pub(crate) fn skip_reason_for_unselected_prefix(&self, prefix: &str) -> SkipReason {
         match &self.left_out {
             Some(earlier) if earlier.selects_prefix(prefix) => SkipReason::LeftOut,
             _ => SkipReason::ForeignPrefix,
@@ -119,7 +119,7 @@ impl ChangeSelector {
     }
 
     /// The reason to skip a change of a table that is not selected. `name` gives the schema and the table.
-    pub(super) fn skip_reason_for_unselected_table<'n>(
+    pub(crate) fn skip_reason_for_unselected_table<'n>(
         &self,
         name: impl FnOnce() -> (&'n str, &'n str),
         operation: Operation,
@@ -134,13 +134,13 @@ impl ChangeSelector {
         }
     }
 
-    pub(super) fn name_case(&self) -> NameCase {
+    pub(crate) fn name_case(&self) -> NameCase {
         self.name_case
     }
 
     /// The reason to skip this change of an outbox row; `None` if it must be emitted. An UPDATE that `on_update`
     /// reports is emitted as an event without row data.
-    pub(super) fn outbox_operation_skip_reason(&self, operation: Operation) -> Option<SkipReason> {
+    pub(crate) fn outbox_operation_skip_reason(&self, operation: Operation) -> Option<SkipReason> {
         match (operation, self.on_update) {
             (Operation::Update, OnUpdate::Warn | OnUpdate::Halt) => None,
             _ => SkipReason::for_outbox_operation(operation),
@@ -148,17 +148,17 @@ impl ChangeSelector {
     }
 
     /// Whether the pipeline needs to see UPDATEs of outbox rows.
-    pub(super) fn needs_outbox_updates(&self) -> bool {
+    pub(crate) fn needs_outbox_updates(&self) -> bool {
         self.on_update != OnUpdate::Skip && !self.outbox_tables.is_empty()
     }
 
     /// Whether a message with this prefix is an outbox message.
-    pub(super) fn selects_prefix(&self, prefix: &str) -> bool {
+    pub(crate) fn selects_prefix(&self, prefix: &str) -> bool {
         self.prefixes.iter().any(|pattern| pattern.matches(prefix))
     }
 
     /// The pattern that a foreign prefix was probably meant to match.
-    pub(super) fn nearly_matching_pattern(&self, prefix: &str) -> Option<&PrefixPattern> {
+    pub(crate) fn nearly_matching_pattern(&self, prefix: &str) -> Option<&PrefixPattern> {
         self.prefixes
             .iter()
             .find(|pattern| pattern.is_near_miss_for_prefix(prefix))
@@ -166,7 +166,7 @@ impl ChangeSelector {
 
     /// Whether the table is an outbox or an ordinary table; `None` if it is not selected. A table in both lists is an
     /// outbox.
-    pub(super) fn table_role(&self, schema: &str, table: &str) -> Option<SelectedAs> {
+    pub(crate) fn table_role(&self, schema: &str, table: &str) -> Option<SelectedAs> {
         let listed = |patterns: &[NamePattern]| {
             patterns
                 .iter()
@@ -182,38 +182,38 @@ impl ChangeSelector {
     }
 
     /// Whether a DeltaForge file's `outbox.tables` matches this table, which is not selected.
-    pub(super) fn is_unselected_outbox(&self, schema: &str, table: &str) -> bool {
+    pub(crate) fn is_unselected_outbox(&self, schema: &str, table: &str) -> bool {
         let mut patterns = self.narrowed_outbox.iter();
         patterns.any(|pattern| pattern.matches_with_case(self.name_case, schema, table))
     }
 
     /// Whether the events of this outbox get their ids by default from a column that may be a counter.
-    pub(super) fn may_have_auto_increment_ids(&self, outbox: &Table) -> bool {
+    pub(crate) fn may_have_auto_increment_ids(&self, outbox: &Table) -> bool {
         let mut columns = outbox.columns.iter();
         columns.any(|column| column.name == Table::ID && column.kind == ColumnKind::Integer)
             && self.outbox_fields.fields_for_table(outbox).id == Some(&EventIdField::Default)
     }
 
     /// Whether a pattern can match tables of this schema.
-    pub(super) fn may_select_tables_in_schema(&self, schema: &str) -> bool {
+    pub(crate) fn may_select_tables_in_schema(&self, schema: &str) -> bool {
         self.table_patterns()
             .any(|pattern| pattern.matches_schema(self.name_case, schema))
     }
 
-    pub(super) fn selects_any_message_prefix(&self) -> bool {
+    pub(crate) fn selects_any_message_prefix(&self) -> bool {
         !self.prefixes.is_empty()
     }
 
-    pub(super) fn selects_any_table(&self) -> bool {
+    pub(crate) fn selects_any_table(&self) -> bool {
         !self.outbox_tables.is_empty() || !self.tables.is_empty()
     }
 
-    pub(super) fn selects_any_ordinary_table(&self) -> bool {
+    pub(crate) fn selects_any_ordinary_table(&self) -> bool {
         !self.tables.is_empty()
     }
 
     /// The table patterns from the pipeline file, for outboxes and ordinary tables.
-    pub(super) fn table_patterns(&self) -> impl Iterator<Item = &NamePattern> {
+    pub(crate) fn table_patterns(&self) -> impl Iterator<Item = &NamePattern> {
         self.outbox_tables.iter().chain(&self.tables)
     }
 }

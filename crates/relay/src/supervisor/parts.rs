@@ -10,7 +10,7 @@ use tailpost_core::position::Position;
 use tailpost_core::status::PipelineStatus;
 use tailpost_processors::ProcessorChain;
 use tailpost_sinks::{AnySink, Sink, SinkError, SinkFactory};
-use tailpost_sources::backfill::BackfillPurpose;
+use tailpost_sources::backfill_plan::BackfillPurpose;
 use tailpost_sources::database::SourceFactory;
 use tailpost_sources::{LogChannel, PipelineIdentity, ReadAhead, SourceError, SourceOptions};
 use tailpost_stores::checkpoints::{AnyCheckpointStore, CheckpointError, CheckpointStore};

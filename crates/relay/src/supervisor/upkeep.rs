@@ -6,8 +6,9 @@ use std::sync::Arc;
 use tailpost_config::Pipeline;
 use tailpost_core::report::shell::pipeline_arguments;
 use tailpost_core::status::PipelineStatus;
-use tailpost_sources::cleanup::{DeleteUnpublishedTrigger, OutboxCleaner};
+use tailpost_sources::cleanup::{OutboxCleaner, prepare_delete_unpublished};
 use tailpost_sources::database::{self, ReplaySlot};
+use tailpost_sources::ownership::DeleteUnpublishedTrigger;
 use tailpost_stores::delivered::DeliveryNotes;
 use tailpost_stores::marks::SchemaIdNote;
 use tailpost_stores::shared;
@@ -52,7 +53,7 @@ impl MaintenanceTasks {
         }
         if let Some((context, keeping)) = database::cleanup_of(pipeline, &options.state_dir, status) {
             maintenance.keeping_notes.spawn(keeping.in_current_span());
-            let (give_up, giving_up) = DeleteUnpublishedTrigger::new(context.clone());
+            let (give_up, giving_up) = prepare_delete_unpublished(context.clone());
             maintenance.giving_up.spawn(giving_up.in_current_span());
             (maintenance.notes, maintenance.give_up) = (Some(context.delivered_row_store()), Some(give_up));
             if !options.once {

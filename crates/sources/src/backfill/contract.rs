@@ -6,12 +6,12 @@ use tailpost_config::SourceConfig;
 use tailpost_core::event::Change;
 use tailpost_core::position::RowIdentity;
 
-use super::BackfillPlan;
 use super::log_redirect::BackfillChannels;
 use super::preflight::ExistingRowsCheck;
 use super::refill::survey::{PipelinePast, RefillOutlook, RefillSurvey};
 use super::row_sender::RowSender;
 use super::sample::{TableSample, WantedRows};
+use crate::backfill_plan::BackfillPlan;
 use crate::{LogEnd, SourceError, TableError};
 
 /// Reads the rows that the selected tables store. `SqlRows` does that for every SQL database.

@@ -9,13 +9,15 @@ use tailpost_core::scope::Scope;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 
-use super::{BackfillPlan, DecidedRefill, ExistingRowsDecision};
+use super::{DecidedRefill, ExistingRowsDecision};
+use crate::backfill_plan::BackfillPlan;
+use crate::channel::BackfillRedirect;
 use crate::{BatchSender, LogChannel, RecoveryOverride, StartPositionSource};
 
 /// The request to divert a connection's batches, if a backfill is due.
 #[derive(Debug)]
-pub struct BackfillRedirectRequest {
-    pub plan: Arc<BackfillPlan>,
+pub(crate) struct BackfillRedirectRequest {
+    plan: Arc<BackfillPlan>,
     /// Set if the connection begins a refill.
     refill: Option<Box<DecidedRefill>>,
     to: oneshot::Sender<Box<BackfillChannels>>,
@@ -53,10 +55,15 @@ impl BackfillRedirectRequest {
         let (to, diverted) = oneshot::channel();
         (Self { plan, refill, to }, diverted)
     }
+}
 
-    /// Replaces `log` by a channel to the backfill, if one is due. The stream starts at `start`.
-    pub(crate) fn redirect_batches_if_backfill_due(
-        self,
+impl BackfillRedirect for BackfillRedirectRequest {
+    fn plan(&self) -> &Arc<BackfillPlan> {
+        &self.plan
+    }
+
+    fn redirect_batches_if_backfill_due(
+        self: Box<Self>,
         log: &mut LogChannel,
         start: &Position,
         recovery: RecoveryOverride,
@@ -126,16 +133,6 @@ impl BackfillRedirectRequest {
             return false;
         }
         true
-    }
-}
-
-impl LogChannel {
-    /// Tells a backfill that the source's connection has ended.
-    pub(crate) fn notify_backfill_of_disconnect(&mut self) {
-        self.diversion = None;
-        if self.batches.is_diverted {
-            self.batches.close();
-        }
     }
 }
 

@@ -13,10 +13,8 @@ pub(crate) mod cursor_cipher;
 pub(crate) mod inserted;
 pub(crate) mod lock_watch;
 pub(crate) mod log_redirect;
-pub(crate) mod plan;
 pub(crate) mod preflight;
 pub(crate) mod refill;
-mod replay;
 pub(crate) mod row_sender;
 pub mod sample;
 mod start_decision;
@@ -27,21 +25,18 @@ use std::time::Duration;
 
 pub use contract::RowSampler;
 pub(crate) use contract::{InsertIdentifier, LockWatch, Rows, Snapshot};
-use log_redirect::BackfillChannels;
-pub(crate) use log_redirect::BackfillRedirectRequest;
-pub(crate) use plan::BackfillPlan;
-pub use plan::BackfillPurpose;
+use log_redirect::{BackfillChannels, BackfillRedirectRequest};
 pub(crate) use preflight::check_new_tables;
 pub(crate) use refill::preflight::{check_halt, check_refill};
 pub(crate) use refill::{BeforeHalt, DecidedRefill, GapResponse, respond_to_halt};
-pub use replay::RowReplay;
 pub(crate) use start_decision::ExistingRowsDecision;
 use tailpost_core::batch::LogBatch;
 use tailpost_core::position::{BackfillPosition, Position};
 use tailpost_core::skip::SkipCounts;
 use tokio::sync::oneshot;
 
-use crate::preparation::report_work_to;
+use crate::backfill_plan::{BackfillPlan, BackfillPurpose};
+use crate::progress::preparation::report_work_to;
 use crate::{LogChannel, RecoveryOverride, SourceError, SourceOptions, TableError};
 
 /// A backfill that waits for one connection of the source to start streaming.
@@ -68,7 +63,7 @@ impl Backfill {
         log: &mut LogChannel,
     ) -> Self {
         let (diversion, diverted) = BackfillRedirectRequest::new(Arc::clone(plan), refill);
-        log.diversion = Some(diversion);
+        log.diversion = Some(Box::new(diversion));
         Self {
             plan: Arc::clone(plan),
             stall_timeout: options.stall_timeout,

@@ -8,9 +8,9 @@ use tailpost_core::report::error_text::error_chain;
 use tailpost_core::report::finding::Finding;
 
 use super::ExistingRowsDecision;
-use super::plan::{BackfillPlan, BackfillPurpose};
 use crate::RecoveryOverride;
 use crate::backfill::Rows;
+use crate::backfill_plan::{BackfillPlan, BackfillPurpose};
 
 pub(crate) const BACKFILL: &str = "backfill";
 pub(crate) const EXISTING: &str = "existing rows";

@@ -13,9 +13,11 @@ use tokio::time::{Instant, timeout};
 use super::inserted::InsertedRows;
 use super::lock_watch::run_unless_blocking_others;
 use super::log_redirect::{BackfillChannels, RedirectedLogStream};
-use super::{BackfillPlan, RowReplay, empty_batch, position_from_backfill};
+use super::{empty_batch, position_from_backfill};
 use crate::backfill::{Rows, Snapshot};
-use crate::preparation::note_work;
+use crate::backfill_plan::BackfillPlan;
+use crate::progress::preparation::note_work;
+use crate::replay::rows::RowReplay;
 use crate::{BatchSender, RecoveryAction, SourceError, TableError};
 
 const BATCH_EVENTS: usize = 1024;

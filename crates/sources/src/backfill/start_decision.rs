@@ -7,8 +7,8 @@ use tailpost_core::position::{BackfillPosition, BackfillScope, Position};
 use tailpost_core::row::{NameCase, Table};
 use tailpost_core::scope::Scope;
 
-use super::plan::{BackfillPlan, BackfillPurpose};
 use crate::RecoveryOverride;
+use crate::backfill_plan::{BackfillPlan, BackfillPurpose};
 
 /// The decision of one start about the rows that the tables already have.
 #[derive(Debug)]

@@ -1,60 +1,40 @@
 //! `cleanup.delete_unpublished`: writes a note for each row that the tables have at the first start with that key.
 
-use std::time::Duration;
-
 use jiff::Timestamp;
 use tailpost_core::receipt::RowTimes;
 use tailpost_core::report::error_text::error_chain;
 use tokio::sync::oneshot;
-use tokio::time::timeout;
 
 use super::CleanupContext;
 use super::table::{ScanPosition, TableToClean};
+use crate::ownership::DeleteUnpublishedTrigger;
 use crate::{RecoveryOverride, SourceError};
 
-/// How long the start waits for the notes. Larger tables are read beside the stream.
-const PATIENCE: Duration = Duration::from_secs(3);
-
-/// The means to start that work, once.
-#[derive(Debug)]
-pub struct DeleteUnpublishedTrigger {
-    start: oneshot::Sender<RecoveryOverride>,
-    done: oneshot::Receiver<()>,
-}
-
-impl DeleteUnpublishedTrigger {
-    /// Also returns the work, which ends at once if `Self` is dropped.
-    pub fn new(context: CleanupContext) -> (Self, impl Future<Output = ()>) {
-        let (start, started) = oneshot::channel();
-        let (working, done) = oneshot::channel();
-        let work = async move {
-            let Ok(recovery) = started.await else { return };
-            // The key may be left from earlier days, so it says nothing about this gap.
-            if recovery != RecoveryOverride::Nothing || context.status.snapshot().totals.accepted_gaps > 0 {
-                return tracing::warn!("`cleanup.delete_unpublished` gives up no rows at a start that accepts a gap");
-            }
-            match Box::pin(mark_all_rows_deletable(&context)).await {
-                Ok(rows) => tracing::warn!(
-                    rows,
-                    "`cleanup.delete_unpublished` has given up the rows that are there now. Remedy: remove that key, \
-                     or it will also give up the rows of a gap if the pipeline ever loses all its state"
-                ),
-                Err(error) => tracing::warn!(
-                    error = error_chain(&error),
-                    "`cleanup.delete_unpublished` could not give up all rows. Remedy: run `tailpost cleanup --also-unsent` for the \
-                     others"
-                ),
-            }
-            drop(working);
-        };
-        (Self { start, done }, work)
-    }
-
-    pub(crate) async fn trigger_and_wait_until_done(self, recovery: RecoveryOverride) {
-        if self.start.send(recovery).is_ok() {
-            let _ = timeout(PATIENCE, self.done).await;
+/// Returns the trigger and the work, which ends at once if the trigger is dropped.
+pub fn prepare_delete_unpublished(context: CleanupContext) -> (DeleteUnpublishedTrigger, impl Future<Output = ()>) {
+    let (start, started) = oneshot::channel();
+    let (working, done) = oneshot::channel();
+    let work = async move {
+        let Ok(recovery) = started.await else { return };
+        // The key may be left from earlier days, so it says nothing about this gap.
+        if recovery != RecoveryOverride::Nothing || context.status.snapshot().totals.accepted_gaps > 0 {
+            return tracing::warn!("`cleanup.delete_unpublished` gives up no rows at a start that accepts a gap");
         }
-    }
+        match Box::pin(mark_all_rows_deletable(&context)).await {
+            Ok(rows) => tracing::warn!(
+                rows,
+                "`cleanup.delete_unpublished` has given up the rows that are there now. Remedy: remove that key, \
+                     or it will also give up the rows of a gap if the pipeline ever loses all its state"
+            ),
+            Err(error) => tracing::warn!(
+                error = error_chain(&error),
+                "`cleanup.delete_unpublished` could not give up all rows. Remedy: run `tailpost cleanup --also-unsent` for the \
+                     others"
+            ),
+        }
+        drop(working);
+    };
+    (DeleteUnpublishedTrigger { start, done }, work)
 }
 
 /// Leaves room for the notes of delivered rows. The rows that do not fit are counted as kept.

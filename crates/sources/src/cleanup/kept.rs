@@ -18,6 +18,7 @@ use super::table::TableToClean;
 use super::unmarked_rows::RowsNotMarkedDelivered;
 use super::{CleanupContext, OutboxCleaner, table_index, timestamp_ago};
 use crate::SourceError;
+use crate::replay::KeptRowLookup;
 use crate::sql::{TableConnection, TableDescription};
 
 /// The most old rows of a table that are compared with the notes one by one.
@@ -308,9 +309,11 @@ impl KeptRowSet {
             let _ = rows.remove(at, print);
         }
     }
+}
 
+impl KeptRowLookup for KeptRowSet {
     /// In doubt, a row is sent once more.
-    pub fn contains(&self, receipt: &DeliveryReceipt) -> bool {
+    fn contains(&self, receipt: &DeliveryReceipt) -> bool {
         let rows = self.lock_rows();
         table_index(&rows.tables, &receipt.table.name)
             .is_some_and(|at| rows.has_key(at, &receipt.print).unwrap_or(true))

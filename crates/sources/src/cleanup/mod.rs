@@ -8,7 +8,6 @@ mod delete_unpublished;
 mod kept;
 mod partitions;
 mod preflight;
-mod receipts;
 mod replayed_rows;
 mod round;
 mod table;
@@ -19,12 +18,11 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-pub use delete_unpublished::DeleteUnpublishedTrigger;
+pub use delete_unpublished::prepare_delete_unpublished;
 use futures_util::future::BoxFuture;
 use jiff::Timestamp;
 pub use kept::{KeptRowSet, ManualCleanup};
 pub(crate) use preflight::check_cleanup;
-pub(super) use receipts::RowFingerprinter;
 pub use replayed_rows::{ReplayedRowsError, ReplayedRowsFile, ReplayedSink, UnsentRowCounts};
 use table::TableToClean;
 use tailpost_clients::schema_registry::SchemaIdConfirmer;
@@ -38,7 +36,8 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep};
 
 use super::SourceError;
-use crate::sql::{SqlDatabase, TableConnection, TableError};
+use crate::TableError;
+use crate::sql::{SqlDatabase, TableConnection};
 
 const SHORTEST_PAUSE: Duration = Duration::from_secs(1);
 const LONGEST_PAUSE: Duration = Duration::from_secs(60);

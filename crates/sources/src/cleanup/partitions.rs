@@ -8,8 +8,8 @@ use tokio::time::Instant;
 use super::table::TableToClean;
 use super::unmarked_rows::RowsNotMarkedDelivered;
 use super::{OutboxCleaner, timestamp_ago};
-use crate::SourceError;
-use crate::sql::{OldPartition, PartitionAttachment, TableConnection, TableError};
+use crate::sql::{OldPartition, PartitionAttachment, TableConnection};
+use crate::{SourceError, TableError};
 
 impl OutboxCleaner {
     /// Also decides whether the table's rows wait for the drop of their partitions.

@@ -6,9 +6,9 @@ use tailpost_core::report::finding::Finding;
 
 use super::table::TableToClean;
 use super::timestamp_ago;
-use crate::sql::{SqlDatabase, TableConnection, TableError};
-use crate::table_progress::with_progress;
-use crate::{SourceError, layouts};
+use crate::progress::table_progress::with_progress;
+use crate::sql::{SqlDatabase, TableConnection};
+use crate::{SourceError, TableError, layouts};
 
 const SUBJECT: &str = "clean-up";
 

@@ -9,11 +9,11 @@ use tailpost_core::row::NameCase;
 use tailpost_stores::delivered::{DeliveryNote, NoteId, NoteSection};
 use tokio::time::Instant;
 
-use super::receipts::FingerprintColumns;
 use super::table::{DeletedBatch, FoundRow, TableToClean};
 use super::{OutboxCleaner, table_index, timestamp_ago};
-use crate::SourceError;
-use crate::sql::{TableConnection, TableError};
+use crate::channel::receipts::FingerprintColumns;
+use crate::sql::TableConnection;
+use crate::{SourceError, TableError};
 
 /// A round has the rows for about this many seconds of deleting, because each round waits for a checkpoint.
 const ROUND_SECONDS: usize = 10;

@@ -9,11 +9,9 @@ use tailpost_core::receipt::RowFingerprint;
 use tailpost_core::row::CellValue;
 use tokio::time::{Instant, sleep_until};
 
-use super::receipts::FingerprintColumns;
-use crate::sql::{
-    DeleteOutcome, QueryRow, TableConnection, TableDescription, TableError, TimeColumn, TimeRange, join_with_and,
-};
-use crate::{SourceError, layouts};
+use crate::channel::receipts::FingerprintColumns;
+use crate::sql::{DeleteOutcome, QueryRow, TableConnection, TableDescription, TimeColumn, join_with_and};
+use crate::{SourceError, TableError, TimeRange, layouts};
 
 /// The number of rows that one query of a scan returns.
 const PAGE_ROWS: usize = 10_000;

@@ -8,9 +8,9 @@ use tailpost_core::receipt::RowFingerprint;
 
 use super::table::{FoundRow, ScanPosition, TableToClean};
 use super::{CleanupContext, table_index};
-use crate::SourceError;
 use crate::backfill::temporary_database::open_temporary_database;
-use crate::sql::{TableConnection, TableError};
+use crate::sql::TableConnection;
+use crate::{SourceError, TableError};
 
 #[derive(Debug)]
 pub(super) struct RowsNotMarkedDelivered {

@@ -11,7 +11,7 @@ use tailpost_core::position::Position;
 use tokio::time::{Instant, sleep_until};
 
 use super::{DevSlot, OwnershipEvidence, SlotDatabase, SourceFactory};
-use crate::backfill::BackfillPurpose;
+use crate::backfill_plan::BackfillPurpose;
 use crate::{LogChannel, PipelineIdentity, RecoveryAction, SourceError, SourceOptions, TableCoverageReport};
 
 /// Each stream writes to the log, so a fault that shows only in a stream is tried less often.

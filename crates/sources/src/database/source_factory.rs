@@ -7,9 +7,8 @@ use tailpost_config::SourceConfig;
 use tailpost_stores::checkpoints::lock::CheckpointLock;
 
 use super::{Database, rows_of};
-use crate::backfill::{
-    Backfill, BackfillPlan, BackfillPurpose, BeforeHalt, DecidedRefill, GapResponse, Rows, respond_to_halt,
-};
+use crate::backfill::{Backfill, BeforeHalt, DecidedRefill, GapResponse, Rows, respond_to_halt};
+use crate::backfill_plan::{BackfillPlan, BackfillPurpose};
 use crate::contract::{AcceptedGapEnd, StreamRequest};
 use crate::{LogChannel, PipelineIdentity, RecoveryOverride, SourceError, SourceOptions, TableCoverageReport};
 

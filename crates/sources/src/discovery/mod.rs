@@ -6,7 +6,7 @@ pub use table::{FoundColumn, FoundTable, RowGroup, StoredType};
 use tailpost_core::position::{BinlogCoordinates, ClusterTime};
 
 /// The message prefix or the table's name of a new outbox.
-pub(super) const NEW_OUTBOX: &str = "outbox";
+pub(crate) const NEW_OUTBOX: &str = "outbox";
 
 pub enum OutboxPlan {
     Table(FoundTable),

@@ -1,6 +1,7 @@
 //! Why a source ended, whatever its database.
 
 mod fault;
+pub(crate) mod ownership;
 mod table;
 mod ways_out;
 
@@ -15,7 +16,7 @@ use tailpost_core::report::diagnosis::Diagnosis;
 use tailpost_core::report::error_text::error_chain;
 pub(crate) use ways_out::{WayKind, WaysOut};
 
-use crate::OwnershipError;
+pub(crate) use crate::error::ownership::OwnershipError;
 
 /// Ends the remedy for a log that may have been restored.
 pub(crate) const REUSED_IDS: &str =

@@ -94,7 +94,7 @@ mod tests {
         let variants = Regex::new(r"(?s)#\[error\((.*?)\)\][ \n]*([A-Za-z]+)").unwrap();
         for code in [
             include_str!("table.rs"),
-            include_str!("../ownership/error.rs"),
+            include_str!("ownership.rs"),
             include_str!("../postgres/error.rs"),
             include_str!("../mysql/error.rs"),
             include_str!("../mongodb/error.rs"),

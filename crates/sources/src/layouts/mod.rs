@@ -30,7 +30,7 @@ struct KnownLayout {
 
 /// Rewrites the batches of a source whose outbox processors have a `layout`.
 #[derive(Debug)]
-pub(super) struct LayoutUnpacker {
+pub(crate) struct LayoutUnpacker {
     fields: OutboxFields,
     /// The last table that was seen, with its layout.
     known: Option<(Arc<Table>, Option<Arc<KnownLayout>>)>,
@@ -44,7 +44,7 @@ pub(super) struct LayoutUnpacker {
 
 impl LayoutUnpacker {
     /// `None` if no outbox processor has a layout.
-    pub(super) fn new(fields: &OutboxFields) -> Option<Self> {
+    pub(crate) fn new(fields: &OutboxFields) -> Option<Self> {
         fields.uses_library_table_layout().then(|| Self {
             fields: fields.clone(),
             known: None,
@@ -55,7 +55,7 @@ impl LayoutUnpacker {
     }
 
     /// Notes where a stream starts. `from` is the position that it was asked to resume at.
-    pub(super) fn set_start_position(&mut self, start: &Position, from: Option<&Position>) {
+    pub(crate) fn set_start_position(&mut self, start: &Position, from: Option<&Position>) {
         self.begin = Some(start.clone());
         self.resumed = match from {
             Some(Position::InRow(inside)) => Some(InRowPosition::clone(inside)),
@@ -63,7 +63,7 @@ impl LayoutUnpacker {
         };
     }
 
-    pub(super) fn unpack_batch_rows_into_events(&mut self, batch: &mut LogBatch) {
+    pub(crate) fn unpack_batch_rows_into_events(&mut self, batch: &mut LogBatch) {
         let begin = self.begin.replace(batch.end.clone());
         let mut previous: Option<EventPosition> = None;
         let mut skipped_from = None;
@@ -104,7 +104,7 @@ impl LayoutUnpacker {
     }
 
     /// The events of one row; empty if the row is not meant for tailpost. `before` gives the position before the row.
-    pub(super) fn unpack_row(
+    pub(crate) fn unpack_row(
         &mut self,
         mut event: ChangeEvent,
         before: impl FnOnce() -> Option<Position>,
@@ -250,13 +250,13 @@ fn unpack_messages(
 
 /// Whether the library can do without a row that tailpost has published. NServiceBus recognises repeated messages by its
 /// rows, and keeps its commands in them.
-pub(super) fn allows_deleting_published_rows(layout: TableLayout) -> bool {
+pub(crate) fn allows_deleting_published_rows(layout: TableLayout) -> bool {
     layout != TableLayout::NServiceBus
 }
 
 /// The SQL condition for the rows that the library no longer needs; `None` if that is true of all rows.
 /// `column` gives the quoted name of a column.
-pub(super) fn deletable_rows_sql_filter<'t>(
+pub(crate) fn deletable_rows_sql_filter<'t>(
     layout: TableLayout,
     options: &LayoutOptions,
     column: impl Fn(&str) -> Result<&'t str, TableError>,

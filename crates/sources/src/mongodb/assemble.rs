@@ -16,8 +16,8 @@ use super::change_stream::{StreamReply, checksum_of_key, read_token};
 use super::rows::DocumentDecoder;
 use super::server::REPLY_DOCUMENTS;
 use crate::TableCoverageReport;
-use crate::renamed_outboxes::RenamedOutboxes;
 use crate::select::ChangeSelector;
+use crate::table_coverage::renamed_outboxes::RenamedOutboxes;
 
 pub(super) struct StreamAssembler {
     selector: ChangeSelector,

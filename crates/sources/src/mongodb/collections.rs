@@ -14,8 +14,8 @@ use tailpost_core::status::OutboxSize;
 use super::MongodbError;
 use super::error::READ;
 use super::server::{MongodbServer, REPLY_DOCUMENTS, Replies, WatchedCursor, read_number, to_timestamp};
+use crate::progress::table_progress::with_progress;
 use crate::table_coverage::{TableCoverageResult, describe_unselected_outbox, unselected_outbox_patterns};
-use crate::table_progress::with_progress;
 
 /// No change stream has the changes of these databases.
 const INTERNAL_DATABASES: [&str; 3] = ["admin", "config", "local"];

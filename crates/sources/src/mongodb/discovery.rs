@@ -213,16 +213,18 @@ impl DatabaseDiscovery for MongodbDiscovery {
                 .run_command("read the user's name", "admin", doc! {"connectionStatus": 1})
                 .await?;
             for user in status
-                .get_document("authInfo")?
-                .get_array("authenticatedUsers")?
+                .get_document("authInfo")
+                .map_err(MongodbError::from)?
+                .get_array("authenticatedUsers")
+                .map_err(MongodbError::from)?
                 .iter()
                 .filter_map(|user| user.as_document())
             {
                 setup.other_steps.push(format!(
                     "for the alert on the oplog, run db.getSiblingDB({:?}).grantRolesToUser({:?}, [{{role: \"clusterMonitor\", \
                      db: \"admin\"}}])",
-                    user.get_str("db")?,
-                    user.get_str("user")?
+                    user.get_str("db").map_err(MongodbError::from)?,
+                    user.get_str("user").map_err(MongodbError::from)?
                 ));
             }
         }

@@ -8,9 +8,9 @@ use tailpost_core::delivery::{DeliveryError, DeliveryErrorKind};
 use tailpost_core::position::ClusterTime;
 use tailpost_core::report::error_text::one_line_excerpt;
 
-use crate::error::{DatabaseError, Fault, GapKind, RecoveryAction, SourceError, WaysOut};
+use crate::error::{DatabaseError, Fault, GapKind, RecoveryAction, WaysOut};
 use crate::ownership::START_OF_OTHER_SERVER;
-use crate::renamed_outboxes::RowInRenamedOutbox;
+use crate::table_coverage::renamed_outboxes::RowInRenamedOutbox;
 
 /// The server's error codes.
 pub(super) const TIME_LIMIT: i32 = 50;
@@ -242,12 +242,6 @@ fn summarize_failed_selection(message: &str) -> String {
             "the DSN leads to no member of its replica set. Remedy: correct `replicaSet`".to_owned()
         }
         servers => format!("{NO_PRIMARY}: {servers}"),
-    }
-}
-
-impl From<bson::error::Error> for SourceError {
-    fn from(error: bson::error::Error) -> Self {
-        MongodbError::from(error).into()
     }
 }
 

@@ -8,7 +8,7 @@ mod assemble;
 mod backfill;
 mod change_stream;
 mod collections;
-pub(super) mod discovery;
+pub(crate) mod discovery;
 mod error;
 mod json;
 mod oplog;
@@ -40,8 +40,8 @@ use tokio::sync::watch;
 
 use crate::contract::StreamRequest;
 use crate::ownership::EarlierRuns;
-use crate::renamed_outboxes::{RenamedOutboxes, RenamedRowPolicy};
 use crate::select::ChangeSelector;
+use crate::table_coverage::renamed_outboxes::{RenamedOutboxes, RenamedRowPolicy};
 use crate::{LogChannel, PipelineIdentity, RecoveryOverride, SourceError, SourceOptions, TableCoverageReport};
 
 /// The error is a text for the user.

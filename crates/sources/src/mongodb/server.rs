@@ -18,7 +18,7 @@ use tokio::time::{sleep, timeout};
 
 use super::MongodbError;
 use super::error::NO_PRIMARY;
-use crate::lost_answer::{RequestState, wait_until_answer_is_lost};
+use crate::progress::lost_answer::{RequestState, wait_until_answer_is_lost};
 
 /// How long a connection, an election or a short command may take.
 const PATIENCE: Duration = Duration::from_secs(10);

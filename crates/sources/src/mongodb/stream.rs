@@ -21,7 +21,7 @@ use super::error::{EVENT_TOO_LARGE, HISTORY_LOST};
 use super::oplog::OplogUse;
 use super::server::{MongodbServer, Topology};
 use super::start::ServerFacts;
-use crate::renamed_outboxes::RenamedOutboxes;
+use crate::table_coverage::renamed_outboxes::RenamedOutboxes;
 use crate::{BatchSender, SourceOptions, TableCoverageReport};
 
 const LOOK: Duration = Duration::from_secs(2);

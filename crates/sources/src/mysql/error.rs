@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use tailpost_clients::hosting::DatabaseHosting;
 use tailpost_clients::mysql::MysqlClientError;
 use tailpost_clients::mysql::packet::{MysqlServerError, OR_BY_ROLE};
 use tailpost_core::position::{BinlogCoordinates, MysqlPosition, ServerIdentity};
@@ -13,8 +14,7 @@ use super::connection::managed;
 use super::rows::{PlanError, RowError, TableMapError};
 use crate::error::{DatabaseError, Fault, GapKind, REUSED_IDS, RecoveryAction, WaysOut};
 use crate::ownership::START_OF_OTHER_SERVER;
-use crate::renamed_outboxes::RowInRenamedOutbox;
-use crate::{DatabaseHosting, SourceError};
+use crate::table_coverage::renamed_outboxes::RowInRenamedOutbox;
 
 /// An error of the binlog source. Each message says what was found and what was expected, and gives the remedy if a
 /// person must act.
@@ -331,12 +331,6 @@ impl MysqlError {
 
     pub(super) fn recovery_action(&self) -> RecoveryAction {
         self.fault().action
-    }
-}
-
-impl From<MysqlClientError> for SourceError {
-    fn from(error: MysqlClientError) -> Self {
-        MysqlError::from(error).into()
     }
 }
 

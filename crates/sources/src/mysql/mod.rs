@@ -7,7 +7,7 @@ pub mod bench;
 mod binlog;
 mod byte_reader;
 mod connection;
-pub(super) mod discovery;
+pub(crate) mod discovery;
 mod error;
 mod history;
 mod leftovers;
@@ -42,8 +42,8 @@ use tracing::Instrument;
 
 use crate::contract::AcceptedGapEnd;
 use crate::ownership::EarlierRun;
-use crate::renamed_outboxes::{RenamedOutboxes, RenamedRowPolicy};
 use crate::select::ChangeSelector;
+use crate::table_coverage::renamed_outboxes::{RenamedOutboxes, RenamedRowPolicy};
 use crate::{
     LogChannel, PipelineIdentity, RecoveryOverride, SourceError, SourceOptions, TableCoverageReport,
     checkpoint_to_source_position,

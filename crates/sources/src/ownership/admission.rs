@@ -12,9 +12,9 @@ use tailpost_stores::marks::EarlierRunMark;
 
 use super::decision::StartFacts;
 use super::recovery_flag::RecoveryFlagHistory;
-use super::{EarlierRuns, GivenFlag, OwnershipError, PipelineIdentity, ReaderRole};
-use crate::RecoveryOverride;
+use super::{EarlierRuns, GivenFlag, PipelineIdentity, ReaderRole};
 use crate::replay::truncate_to_second;
+use crate::{OwnershipError, RecoveryOverride};
 
 /// A record of who has read the log before.
 #[derive(Debug, Clone, Copy)]

@@ -7,8 +7,8 @@ use tailpost_core::position::{
 };
 
 use super::recovery_flag::RecoveryFlagHistory;
-use super::{ApprovedStart, OwnerEvidence, OwnershipError, StartContext};
-use crate::RecoveryOverride;
+use super::{ApprovedStart, OwnerEvidence, StartContext};
+use crate::{OwnershipError, RecoveryOverride};
 
 const OTHER_DESTINATION: &str = "the pipeline has sent its events to other topics, sinks or server addresses so far, and \
                                  those get no event while this file runs. If this file is a second pipeline, stop it, and \

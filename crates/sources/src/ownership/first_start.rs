@@ -8,9 +8,9 @@ use tailpost_core::report::finding::Finding;
 use tailpost_core::report::shell::quote_for_shell;
 use tailpost_stores::marks::{EarlierRunMark, MarkOrigin, StateFileKind};
 
-use super::{OwnerEvidence, OwnershipError, PipelineIdentity, ReaderRole};
-use crate::RecoveryOverride;
+use super::{OwnerEvidence, PipelineIdentity, ReaderRole};
 use crate::error::{WayKind, WaysOut};
+use crate::{OwnershipError, RecoveryOverride};
 
 /// Advice for a position in `start`. Another server can have the same position by chance, so a first start gives it too.
 pub(crate) const START_OF_OTHER_SERVER: &str = "the setting `start` was written for another server, replace it: `start: \

@@ -4,12 +4,12 @@
 
 mod admission;
 mod decision;
-mod error;
+mod delete_unpublished;
 mod first_start;
 mod identity_locks;
 mod recovery_flag;
 #[cfg(test)]
-pub(super) mod tests;
+pub(crate) mod tests;
 mod unsent_rows;
 mod ways_out;
 
@@ -19,10 +19,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
-pub(super) use admission::{ApprovedStart, OwnerEvidence};
-pub(crate) use error::OwnershipError;
-pub(super) use first_start::{EarlierRun, EarlierRuns, START_OF_OTHER_SERVER, judge_earlier_runs};
-pub(super) use identity_locks::{IdentityLocks, LockHolder, SECOND_LOOK};
+pub(crate) use admission::{ApprovedStart, OwnerEvidence};
+pub use delete_unpublished::DeleteUnpublishedTrigger;
+pub(crate) use first_start::{EarlierRun, EarlierRuns, START_OF_OTHER_SERVER, judge_earlier_runs};
+pub(crate) use identity_locks::{IdentityLocks, LockHolder, SECOND_LOOK};
 pub use recovery_flag::GivenFlag;
 use recovery_flag::RecoveryFlagHistory;
 use tailpost_config::Pipeline;
@@ -35,7 +35,6 @@ use tailpost_stores::marks::{EarlierRunSearch, FoundMarks, StateFileKind};
 use tokio::time::timeout;
 pub(crate) use unsent_rows::UnsentRows;
 
-use super::cleanup::DeleteUnpublishedTrigger;
 use super::{LogChannel, RecoveryOverride, SourceError};
 
 /// How long a start waits for its first look at a shared checkpoint. The checkpoint is compared again when it is claimed.
@@ -180,7 +179,7 @@ impl PipelineIdentity {
     }
 
     /// Applies `cleanup.delete_unpublished`, if this is the first start with that key.
-    pub(super) async fn apply_delete_unpublished_setting_if_new(&self, approved_start: &ApprovedStart) {
+    pub(crate) async fn apply_delete_unpublished_setting_if_new(&self, approved_start: &ApprovedStart) {
         let give_up = self.give_up.lock().unwrap_or_else(PoisonError::into_inner).take();
         if let Some(give_up) = give_up.filter(|_| approved_start.gives_up_rows) {
             give_up.trigger_and_wait_until_done(approved_start.recovery).await;
@@ -193,36 +192,36 @@ impl PipelineIdentity {
     }
 
     /// `None` for a reader beside the pipeline.
-    pub(super) fn pipeline(&self) -> Option<&Pipeline> {
+    pub(crate) fn pipeline(&self) -> Option<&Pipeline> {
         Some(&self.role.context()?.marks.pipeline)
     }
 
     /// Reads the checkpoint without a claim; `None` if there is none, or if it cannot be read at once.
-    pub(super) async fn peek_checkpoint(&self) -> Option<Position> {
+    pub(crate) async fn peek_checkpoint(&self) -> Option<Position> {
         let peeking = Box::pin(self.role.context()?.marks.peek_position());
         timeout(GLANCE, peeking).await.ok()?.ok()?
     }
 
-    pub(super) fn name(&self) -> &str {
+    pub(crate) fn name(&self) -> &str {
         &self.name
     }
 
-    pub(super) fn selected_patterns(&self) -> &Scope {
+    pub(crate) fn selected_patterns(&self) -> &Scope {
         &self.facts.file.selected
     }
 
-    pub(super) fn is_temporary_reader(&self) -> bool {
+    pub(crate) fn is_temporary_reader(&self) -> bool {
         matches!(self.role, ReaderRole::Temporary)
     }
 
-    pub(super) fn identity_locks(&self) -> IdentityLocks {
+    pub(crate) fn identity_locks(&self) -> IdentityLocks {
         IdentityLocks::new(&self.name, self.selected_patterns())
             .with_pattern_and_destination_locks(&self.name, &self.facts.file)
     }
 
     /// Looks at a shared checkpoint before it is claimed, once in a run. A claim shuts out the pipeline that saves the
     /// checkpoint, and that may be another pipeline with the same name. `compare` fails if the position is foreign.
-    pub(super) async fn check_checkpoint_owner_once<E, F>(
+    pub(crate) async fn check_checkpoint_owner_once<E, F>(
         &self,
         log: &LogChannel,
         compare: impl FnOnce(Position) -> F,
@@ -245,24 +244,24 @@ impl PipelineIdentity {
     }
 
     /// Whether the pipeline has a checkpoint on a server, and has found it to be its own.
-    pub(super) fn is_remote_checkpoint_verified_as_own(&self) -> bool {
+    pub(crate) fn is_remote_checkpoint_verified_as_own(&self) -> bool {
         self.glanced.get() == Some(&true)
     }
 
     /// Whether a reader with this name and a similar file is known to be this pipeline. `check` tries an edited file
     /// beside the running pipeline, whose checkpoint it has read.
-    pub(super) fn owns_similar_reader(&self, has_checkpoint: bool) -> bool {
+    pub(crate) fn owns_similar_reader(&self, has_checkpoint: bool) -> bool {
         let only_checks = matches!(self.role, ReaderRole::Check(_));
         self.is_remote_checkpoint_verified_as_own() || only_checks && has_checkpoint
     }
 
     /// Whether the pipeline is known to have a checkpoint.
-    pub(super) fn has_checkpoint(&self, log: &LogChannel) -> bool {
+    pub(crate) fn has_checkpoint(&self, log: &LogChannel) -> bool {
         log.batches.last_sent_position().is_some() || self.is_remote_checkpoint_verified_as_own()
     }
 
     /// Gets the start position as [`LogChannel::resolve_start_position`] does. Without one, searches for marks of earlier runs.
-    pub(super) async fn load_start_position(
+    pub(crate) async fn load_start_position(
         &self,
         rows: &dyn UnsentRows,
         log: &mut LogChannel,

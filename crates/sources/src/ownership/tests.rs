@@ -9,6 +9,7 @@ use tailpost_core::position::{Lsn, PostgresPosition, SlotIdentity};
 use tailpost_stores::marks::{EarlierRunMark, MarkOrigin, MarkedCheckpoint};
 
 use super::*;
+use crate::OwnershipError;
 
 const FILE: &str = "
 apiVersion: tailpost/v1

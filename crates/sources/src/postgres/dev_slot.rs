@@ -3,7 +3,7 @@
 //! A temporary slot ends with its connection, but a stream connects again after a backfill or a slow target. So a session
 //! of its own holds the slot, and each stream reads a copy.
 //!
-//! The slot ends rather than hold old WAL. A new slot in the same database then [catches up](crate::dev_catch_up) on the rows.
+//! The slot ends rather than hold old WAL. A new slot in the same database then [catches up](crate::table_coverage::dev_catch_up) on the rows.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -25,8 +25,8 @@ use super::publication::PublicationCoverage;
 use super::publication::temporary::{create_dev_publication, drop_publication, empty_dev_publication};
 use super::start::long_wait::{IdleConnection, StartStep};
 use super::start::wal_level::require_logical_decoding;
-use crate::dev_catch_up::DevCatchUp;
 use crate::select::ChangeSelector;
+use crate::table_coverage::dev_catch_up::DevCatchUp;
 use crate::{LogChannel, SourceError};
 
 const ACTION: &str = "manage the temporary slot";

@@ -4,6 +4,7 @@ use std::error::Error;
 use std::io;
 use std::time::Duration;
 
+use tailpost_clients::hosting::DatabaseHosting;
 use tailpost_clients::postgres::{PostgresClientError, PostgresServerError};
 use tailpost_clients::tls::{TlsSetupError, is_tls_protocol_error};
 use tailpost_core::position::{Lsn, PostgresPosition};
@@ -13,9 +14,9 @@ use super::pgoutput::DecodeError;
 use super::pgoutput::relation::UnknownRelation;
 use super::pgoutput::tuple::TupleError;
 use super::pgoutput::wire::WireError;
+use crate::OwnershipError;
 use crate::error::{DatabaseError, Fault, GapKind, REUSED_IDS, RecoveryAction, WaysOut};
-use crate::renamed_outboxes::RowInRenamedOutbox;
-use crate::{DatabaseHosting, OwnershipError};
+use crate::table_coverage::renamed_outboxes::RowInRenamedOutbox;
 
 /// An error of the PostgreSQL source.
 #[derive(Debug, thiserror::Error)]

@@ -6,8 +6,8 @@ mod assemble;
 #[cfg(feature = "bench")]
 pub mod bench;
 mod connection;
-pub(super) mod dev_slot;
-pub(super) mod discovery;
+pub(crate) mod dev_slot;
+pub(crate) mod discovery;
 mod error;
 mod leftovers;
 mod monitor;
@@ -41,8 +41,8 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 use tracing::Instrument;
 
-use crate::renamed_outboxes::RenamedRowPolicy;
 use crate::select::ChangeSelector;
+use crate::table_coverage::renamed_outboxes::RenamedRowPolicy;
 use crate::{LogChannel, PipelineIdentity, SourceError, SourceOptions, TableCoverageReport};
 
 /// The oldest supported version, as `server_version_num`. pgoutput sends logical messages since PostgreSQL 14.

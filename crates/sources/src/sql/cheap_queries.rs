@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use super::{ColumnUse, PlannedSort, QueryRow, SqlConnection, SqlDialect, TableDescription, join_with_and};
-use crate::SourceError;
+use super::{ColumnUse, PlannedSort, QueryRow, SqlConnection, TableDescription, join_with_and};
 use crate::backfill::sample::{RowChoice, WantedRows};
+use crate::{SourceError, SqlDialect};
 
 const QUERY_TIME_LIMIT: Duration = Duration::from_secs(3);
 /// A table with this many rows is not sorted without an index.

@@ -6,9 +6,9 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use tailpost_core::position::{DatabaseKind, HighestKeys, Horizon, LogCoordinates, Position, RowsBeforeGap};
 
-use super::{Partitions, SqlDialect, TableDescription, TableError, TimeColumn};
+use super::{Partitions, TableDescription, TimeColumn};
 use crate::backfill::LockWatch;
-use crate::{LogEnd, SourceError};
+use crate::{LogEnd, SourceError, SqlDialect, TableError};
 
 /// A row of a query's result. `None` is NULL. A binary value has the form in which its server sends it.
 pub(crate) type QueryRow = Vec<Option<Bytes>>;

@@ -1,7 +1,7 @@
 //! Asks the server how it would sort the rows of a query.
 
-use super::{QueryRow, SqlConnection, SqlDialect};
-use crate::SourceError;
+use super::{QueryRow, SqlConnection};
+use crate::{SourceError, SqlDialect};
 
 /// The rows that the server must read and sort before it can return a row.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

@@ -1,8 +1,8 @@
 //! The queries that every SQL connection answers in the same way.
 
-use super::{QueryRow, SqlConnection, TableDescription, TableError};
-use crate::SourceError;
+use super::{QueryRow, SqlConnection, TableDescription};
 use crate::backfill::lock_watch::run_unless_blocking_others;
+use crate::{SourceError, TableError};
 
 impl dyn SqlConnection {
     /// The selected tables that store rows, in the order of their names.

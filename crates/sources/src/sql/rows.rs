@@ -13,7 +13,8 @@ use crate::SourceError;
 use crate::backfill::log_redirect::BackfillChannels;
 use crate::backfill::preflight::ExistingRowsCheck;
 use crate::backfill::refill::survey::{PipelinePast, RefillOutlook, RefillSurvey};
-use crate::backfill::{BackfillPlan, RowSampler, Rows, Snapshot};
+use crate::backfill::{RowSampler, Rows, Snapshot};
+use crate::backfill_plan::BackfillPlan;
 use crate::ownership::UnsentRows;
 
 /// The stored rows of an SQL database.

@@ -9,73 +9,61 @@ use tailpost_core::row::{CellValue, ColumnKind};
 use tailpost_core::time::time_format::{TimeFormat, TimeUnit};
 use tailpost_json as json;
 
-use super::{ColumnUse, QueryRow, SqlDialect, TableDescription, TableError, TimeColumn};
+use super::{ColumnUse, QueryRow, TableDescription, TimeColumn};
+use crate::{SqlDialect, TableError, TimeRange};
 
-/// The times from `since` up to but not including `until`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct TimeRange {
-    pub since: Option<Timestamp>,
-    pub until: Timestamp,
+/// The local times that cover the range. They cover more if the clocks were put back near one of its ends.
+fn local_time_bounds(range: &TimeRange, zone: &TimeZone) -> (Option<DateTime>, DateTime) {
+    let last = zone.to_datetime(range.until);
+    let Some(since) = range.since else { return (None, last) };
+    let first_change = zone
+        .following(since)
+        .next()
+        .map(|change| change.timestamp())
+        .filter(|at| *at < range.until);
+    let last_change = zone
+        .preceding(
+            range
+                .until
+                .saturating_add(SignedDuration::from_nanos(1))
+                .unwrap_or(range.until),
+        )
+        .next();
+    let last_change = last_change.map(|change| change.timestamp()).filter(|at| *at > since);
+    let by_old_clocks = |at: Timestamp| zone.to_offset(at - SignedDuration::from_secs(1)).to_datetime(at);
+    (
+        first_change
+            .into_iter()
+            .chain([since])
+            .map(|at| zone.to_datetime(at))
+            .min(),
+        last_change.map_or(last, |at| last.max(by_old_clocks(at))),
+    )
 }
 
-impl TimeRange {
-    pub fn contains(&self, micros: i64) -> bool {
-        self.since.is_none_or(|since| since.as_microsecond() <= micros) && micros < self.until.as_microsecond()
+/// The SQL condition for a value in the range. The session's time zone must be UTC.
+pub(crate) fn time_range_condition(range: &TimeRange, value: &str, kind: ColumnKind, form: &TimeFormat) -> String {
+    if kind != ColumnKind::Integer {
+        // Without the type, PostgreSQL would cut the bound to a day for a column of dates.
+        let bound =
+            |sign, local: DateTime| format!("{value} {sign} TIMESTAMP '{}'", local.strftime("%Y-%m-%d %H:%M:%S%.6f"));
+        let (since, until) = local_time_bounds(range, &form.zone_or_utc());
+        return join_with_and([since.map(|since| bound(">=", since)), Some(bound("<", until))]);
     }
-
-    /// The local times that cover this range. They cover more if the clocks were put back near one of its ends.
-    fn local_time_bounds(&self, zone: &TimeZone) -> (Option<DateTime>, DateTime) {
-        let last = zone.to_datetime(self.until);
-        let Some(since) = self.since else { return (None, last) };
-        let first_change = zone
-            .following(since)
-            .next()
-            .map(|change| change.timestamp())
-            .filter(|at| *at < self.until);
-        let last_change = zone
-            .preceding(
-                self.until
-                    .saturating_add(SignedDuration::from_nanos(1))
-                    .unwrap_or(self.until),
-            )
-            .next();
-        let last_change = last_change.map(|change| change.timestamp()).filter(|at| *at > since);
-        let by_old_clocks = |at: Timestamp| zone.to_offset(at - SignedDuration::from_secs(1)).to_datetime(at);
-        (
-            first_change
-                .into_iter()
-                .chain([since])
-                .map(|at| zone.to_datetime(at))
-                .min(),
-            last_change.map_or(last, |at| last.max(by_old_clocks(at))),
-        )
-    }
-
-    /// The SQL condition for a value in this range. The session's time zone must be UTC.
-    pub(crate) fn sql_condition(&self, value: &str, kind: ColumnKind, form: &TimeFormat) -> String {
-        if kind != ColumnKind::Integer {
-            // Without the type, PostgreSQL would cut the bound to a day for a column of dates.
-            let bound = |sign, local: DateTime| {
-                format!("{value} {sign} TIMESTAMP '{}'", local.strftime("%Y-%m-%d %H:%M:%S%.6f"))
-            };
-            let (since, until) = self.local_time_bounds(&form.zone_or_utc());
-            return join_with_and([since.map(|since| bound(">=", since)), Some(bound("<", until))]);
-        }
-        let units = form
-            .unit
-            .map_or(TimeUnit::GUESSED.to_vec(), |unit| vec![(unit, 0..i64::MAX)]);
-        let ranges = units.into_iter().map(|(unit, counts)| {
-            let nanos = unit.nanos();
-            let least = i128::from(counts.start);
-            let past = i128::from(counts.end);
-            let since = self
-                .since
-                .map_or(least, |since| least.max(since.as_nanosecond() / nanos));
-            let until = past.min((self.until.as_nanosecond() + nanos - 1) / nanos);
-            format!("{value} >= {since} AND {value} < {until}")
-        });
-        ranges.collect::<Vec<_>>().join(" OR ")
-    }
+    let units = form
+        .unit
+        .map_or(TimeUnit::GUESSED.to_vec(), |unit| vec![(unit, 0..i64::MAX)]);
+    let ranges = units.into_iter().map(|(unit, counts)| {
+        let nanos = unit.nanos();
+        let least = i128::from(counts.start);
+        let past = i128::from(counts.end);
+        let since = range
+            .since
+            .map_or(least, |since| least.max(since.as_nanosecond() / nanos));
+        let until = past.min((range.until.as_nanosecond() + nanos - 1) / nanos);
+        format!("{value} >= {since} AND {value} < {until}")
+    });
+    ranges.collect::<Vec<_>>().join(" OR ")
 }
 
 /// Joins conditions with AND. The line break ends a comment in a user's condition.
@@ -157,7 +145,12 @@ impl TableDescription {
             };
             range.since = range.since.map(start_of_day);
         }
-        range.sql_condition(&self.columns[time.at].quoted, self.column_kind(time.at), &time.form)
+        time_range_condition(
+            &range,
+            &self.columns[time.at].quoted,
+            self.column_kind(time.at),
+            &time.form,
+        )
     }
 
     /// The condition for the rows that sort after a row with these values.
@@ -230,12 +223,12 @@ impl TableDescription {
             (None, ..) => Ok(CellValue::Null),
             (Some(bytes), ColumnKind::Binary, SqlDialect::Mysql) => Ok(CellValue::Bytes(bytes)),
             (Some(text), ColumnKind::Binary, SqlDialect::Postgres) => {
-                let bytes = crate::bytea::parse(text).map(CellValue::Bytes);
+                let bytes = crate::sql::bytea::parse(text).map(CellValue::Bytes);
                 bytes.map_err(|_| self.unexpected_result_error("a bytea in hexadecimal digits"))
             }
             (cell, ..) if self.columns[column].is_widened => {
                 let mut text = Vec::new();
-                crate::float_text::write_float(self.parse_number(cell)?, &mut text);
+                tailpost_core::float_text::write_float(self.parse_number(cell)?, &mut text);
                 Ok(CellValue::Text(text.into()))
             }
             // No UTF-8 text has this byte. It marks a text that is not valid in its column's character set.
@@ -304,7 +297,7 @@ mod tests {
     fn a_range_of_times_includes_its_start_but_not_its_end() {
         let range = range(Some("2026-01-15T09:00:00Z"));
         assert_eq!(
-            range.sql_condition("t", ColumnKind::Text, &TimeFormat::default()),
+            time_range_condition(&range, "t", ColumnKind::Text, &TimeFormat::default()),
             "(t >= TIMESTAMP '2026-01-15 09:00:00.000000'\n) AND (t < TIMESTAMP '2026-01-15 10:00:00.500000'\n)"
         );
         let (since, until) = (1_768_467_600_000_000, 1_768_471_200_500_000);
@@ -315,7 +308,7 @@ mod tests {
     #[test]
     fn an_integer_time_is_compared_in_the_unit_that_its_magnitude_suggests() {
         assert_eq!(
-            range(None).sql_condition("t", ColumnKind::Integer, &TimeFormat::default()),
+            time_range_condition(&range(None), "t", ColumnKind::Integer, &TimeFormat::default()),
             "t >= 100000000 AND t < 1768471201 OR t >= 100000000000 AND t < 1768471200500 OR t >= 100000000000000 AND \
              t < 1768471200500000 OR t >= 100000000000000000 AND t < 1768471200500000000"
         );

@@ -9,9 +9,9 @@ use tailpost_core::position::RowIdentity;
 use tailpost_core::row::{CellValue, ColumnKind, NameCase, Table};
 use tailpost_core::time::time_format::TimeFormat;
 
-use super::{SqlDialect, TableError};
 use crate::backfill::inserted::identity_of_key;
-use crate::run_history::integer_key_column;
+use crate::channel::run_history::integer_key_column;
+use crate::{SqlDialect, TableError};
 
 /// A selected table, with the columns that the log has too.
 #[derive(Debug, Clone)]

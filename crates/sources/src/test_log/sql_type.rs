@@ -11,7 +11,7 @@ use tailpost_core::row::{CellValue, ColumnKind};
 use super::json;
 use super::numbers::{self, FloatWidth};
 use super::times::{self, TimeType};
-use crate::type_name::SqlTypeName;
+use crate::sql::type_name::SqlTypeName;
 
 #[derive(Debug, Clone, Copy)]
 pub(super) enum SqlType {

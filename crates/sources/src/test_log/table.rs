@@ -8,7 +8,7 @@ use tailpost_core::position::DatabaseKind;
 use tailpost_core::row::{CellValue, Column, NameCase, Row, Table};
 
 use super::sql_type::SqlType;
-use crate::type_name::parse_declared_type;
+use crate::sql::type_name::parse_declared_type;
 
 pub(super) struct DeclaredTable {
     table: Arc<Table>,

@@ -6,7 +6,7 @@ use tailpost_config::Pipeline;
 use tailpost_core::position::{FirstRun, HighestKeys, OutboxHistory, Position, RetentionWindow, RowsBeforeGap};
 use tailpost_core::row::Table;
 
-use crate::backfill::plan::leaves_rows_out;
+use crate::backfill_plan::leaves_rows_out;
 use crate::replay::PublishHistory;
 
 /// A row is taken to be committed at most this long after its time.

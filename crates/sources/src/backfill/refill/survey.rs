@@ -10,8 +10,8 @@ use tailpost_core::row::Table;
 
 use super::bounds::OutboxPast;
 use super::doubts::{OutboxOutlook, RowsToRefill, doubts_about_pipeline};
-use crate::backfill::plan::{BackfillPlan, BackfillPurpose};
 use crate::backfill::{ExistingRowsDecision, Rows};
+use crate::backfill_plan::{BackfillPlan, BackfillPurpose};
 use crate::error::GapKind;
 use crate::{RecoveryOverride, SourceError, TableError};
 

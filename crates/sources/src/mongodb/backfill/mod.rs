@@ -27,7 +27,8 @@ use crate::backfill::inserted::identity_of_key;
 use crate::backfill::log_redirect::BackfillChannels;
 use crate::backfill::preflight::ExistingRowsCheck;
 use crate::backfill::refill::survey::{PipelinePast, RefillOutlook, RefillSurvey};
-use crate::backfill::{BackfillPlan, RowSampler, Rows, Snapshot};
+use crate::backfill::{RowSampler, Rows, Snapshot};
+use crate::backfill_plan::BackfillPlan;
 use crate::mongodb::MongodbSource;
 use crate::ownership::UnsentRows;
 

@@ -8,8 +8,7 @@ use tailpost_core::position::{BackfillScope, TableCursor};
 use tailpost_core::row::{NameCase, Table};
 
 use super::order::{DocumentOrder, value_at_path};
-use crate::backfill::plan::named_order;
-use crate::backfill::{BackfillPlan, BackfillPurpose};
+use crate::backfill_plan::{BackfillPlan, BackfillPurpose, named_order};
 use crate::mongodb::collections::run_side_by_side;
 use crate::mongodb::{Collection, DocumentDecoder, MongodbError, MongodbServer, parse_extended_json};
 use crate::{SourceError, TableError};

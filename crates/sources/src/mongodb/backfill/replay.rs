@@ -9,10 +9,10 @@ use tailpost_core::time::time_format::TimeFormat;
 use super::document_identity;
 use super::order::value_at_path;
 use super::plan::{CollectionToRead, parse_filter};
-use crate::backfill::RowReplay;
 use crate::backfill::inserted::InsertedRows;
 use crate::mongodb::collections::ReadTime;
 use crate::mongodb::{DocumentDecoder, MongodbServer, documents_of};
+use crate::replay::rows::RowReplay;
 use crate::replay::{ReplayedTable, truncate_to_second};
 use crate::{SourceError, TableError};
 

@@ -19,10 +19,12 @@ use super::plan::CollectionToRead;
 use super::replay::ReplayedDocuments;
 use crate::backfill::log_redirect::BackfillChannels;
 use crate::backfill::row_sender::{RowSender, SnapshotRow};
-use crate::backfill::{BackfillPlan, InsertIdentifier, RowReplay, Snapshot};
+use crate::backfill::{InsertIdentifier, Snapshot};
+use crate::backfill_plan::BackfillPlan;
 use crate::mongodb::collections::ReadTime;
 use crate::mongodb::{Collection, DocumentDecoder, MongodbError, MongodbServer, documents_of};
-use crate::table_progress::with_progress;
+use crate::progress::table_progress::with_progress;
+use crate::replay::rows::RowReplay;
 use crate::{LogEnd, SourceError, TableError};
 
 pub(super) struct DocumentSnapshot<'a> {
@@ -92,7 +94,10 @@ async fn list_keys(
     let mut cursor = server.aggregate(&planned.collection, stages, time).await?;
     while let Some(reply) = cursor.next_reply().await? {
         for listed in documents_of(&reply)? {
-            keys.add(listed.get_document("key")?.as_bytes(), listed.get_i32("bytes")?)?;
+            keys.add(
+                listed.get_document("key").map_err(MongodbError::from)?.as_bytes(),
+                listed.get_i32("bytes").map_err(MongodbError::from)?,
+            )?;
         }
     }
     keys.finish_collection();
@@ -105,7 +110,8 @@ fn id_alone(document: &RawDocument) -> Result<RawDocumentBuf, SourceError> {
     alone.append(
         bson::raw::cstr!("_id"),
         document
-            .get(KEY)?
+            .get(KEY)
+            .map_err(MongodbError::from)?
             .ok_or(MongodbError::Answer("a document with an `_id`"))?,
     );
     Ok(alone)
@@ -120,7 +126,13 @@ async fn fetch_documents(
 ) -> Result<HashMap<Vec<u8>, RawDocumentBuf>, SourceError> {
     let mut values = Vec::new();
     for id in ids {
-        values.extend(id.get(KEY)?.map(Bson::try_from).transpose()?);
+        values.extend(
+            id.get(KEY)
+                .map_err(MongodbError::from)?
+                .map(Bson::try_from)
+                .transpose()
+                .map_err(MongodbError::from)?,
+        );
     }
     let mut cursor = server
         .aggregate(collection, vec![doc! {"$match": {KEY: {"$in": values}}}], time)

@@ -48,8 +48,8 @@ use super::binlog::{
 use super::error::MysqlError;
 use super::history::SchemaTracker;
 use super::rows::TableMapFlavor;
-use crate::renamed_outboxes::RenamedOutboxes;
 use crate::select::ChangeSelector;
+use crate::table_coverage::renamed_outboxes::RenamedOutboxes;
 
 pub(super) const MAX_PREPARED_BYTES: usize = 256 << 20;
 pub(super) const BATCH_EVENTS: usize = 1024;

@@ -1,7 +1,8 @@
 //! Detects a managed MySQL or MariaDB service, and adapts the advice in error messages to that service.
 
+use tailpost_clients::hosting::DatabaseHosting;
+
 use super::server::ServerVariables;
-use crate::DatabaseHosting;
 
 pub(crate) const SET_RDS_RETENTION: &str = "CALL mysql.rds_set_configuration('binlog retention hours', 168)";
 

@@ -4,6 +4,7 @@ use std::collections::HashMap;
 use std::str::FromStr;
 use std::sync::Arc;
 
+use tailpost_clients::hosting::DatabaseHosting;
 use tailpost_clients::mysql::client::MysqlClient;
 use tailpost_clients::mysql::{MysqlClientError, accepts_writes, strip_mariadb_prefix};
 use tailpost_config::NamePattern;
@@ -12,7 +13,6 @@ use tailpost_core::position::{BinlogCoordinates, ServerIdentity};
 use tailpost_core::row::NameCase;
 
 use super::managed;
-use crate::DatabaseHosting;
 use crate::mysql::error::MysqlError;
 
 /// Whether the server is MySQL or MariaDB. They differ in GTIDs and in some binlog events.

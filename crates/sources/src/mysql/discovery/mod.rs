@@ -196,7 +196,12 @@ impl DatabaseDiscovery for MysqlDiscovery {
              ORDER BY CAST(c.TABLE_SCHEMA AS BINARY), CAST(c.TABLE_NAME AS BINARY), ORDINAL_POSITION"
         );
         let mut tables = Vec::new();
-        for row in self.client.query("list the database's tables", &statement).await? {
+        for row in self
+            .client
+            .query("list the database's tables", &statement)
+            .await
+            .map_err(MysqlError::from)?
+        {
             let mut cells = row.into_iter();
             let [
                 schema,

@@ -1,10 +1,12 @@
 //! Plans the settings, privileges and tables that a pipeline needs on MySQL or MariaDB, and finds which of them are missing.
 
+use tailpost_clients::hosting::DatabaseHosting;
 use tailpost_clients::mysql::MysqlClientError;
 use tailpost_config::MysqlHost;
 use tailpost_core::report::shell::quote_for_shell;
 
 use super::{MysqlDiscovery, quote_name};
+use crate::SourceError;
 use crate::contract::DatabaseDiscovery;
 use crate::discovery::{FoundTable, NEW_OUTBOX, NewOutbox, OutboxPlan, ServerSetup};
 use crate::mysql::connection::managed::remedy_for_global_variable;
@@ -12,7 +14,6 @@ use crate::mysql::connection::server::ServerVariables;
 use crate::mysql::error::MysqlError;
 use crate::mysql::history::schema::quoted_table_name;
 use crate::mysql::start::session::{is_full_row_image, register_as_replica};
-use crate::{DatabaseHosting, SourceError};
 
 /// The server's error codes for a missing privilege on a database, a table, a column and the whole server.
 const DENIED: [u16; 4] = [1044, 1142, 1143, 1227];

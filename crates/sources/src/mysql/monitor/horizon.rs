@@ -1,11 +1,11 @@
-//! Reports the server's open transactions for a [`HorizonWatch`](crate::horizons::HorizonWatch). That needs the privilege
+//! Reports the server's open transactions for a [`HorizonWatch`](crate::channel::horizons::HorizonWatch). That needs the privilege
 //! PROCESS.
 
 use jiff::Timestamp;
 use tailpost_clients::mysql::MysqlClientError;
 use tailpost_clients::mysql::client::MysqlClient;
 
-use crate::horizons::OpenTransactions;
+use crate::channel::horizons::OpenTransactions;
 use crate::mysql::connection::role::{ReplicationRole, ReplicationStatus};
 use crate::mysql::connection::server::parse_first_row_cell;
 use crate::mysql::error::MysqlError;

@@ -14,9 +14,10 @@ use tailpost_clients::mysql::client::MysqlClient;
 use tailpost_core::report::error_text::error_chain;
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval, sleep, timeout};
 
+use crate::OwnershipError;
 use crate::mysql::connection::server::quote_literal;
 use crate::mysql::error::MysqlError;
-use crate::ownership::{IdentityLocks, LockHolder, OwnershipError, PipelineIdentity, SECOND_LOOK};
+use crate::ownership::{IdentityLocks, LockHolder, PipelineIdentity, SECOND_LOOK};
 
 /// The server closes the lock's connection after this much time without a request.
 const PATIENCE: Duration = Duration::from_secs(10);

@@ -27,7 +27,7 @@ use super::error::MysqlError;
 use super::stream::progress::ReportedBinlogEnd;
 use super::stream::semi_sync::{self, SemiSyncWaitPoint};
 use crate::BatchSender;
-use crate::horizons::{HorizonWatch, OpenTransactions};
+use crate::channel::horizons::{HorizonWatch, OpenTransactions};
 
 /// The monitor queries the end of the binlog once per this number of lock checks.
 const LOOKS_PER_LISTING: u32 = 2;

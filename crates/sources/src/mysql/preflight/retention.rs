@@ -1,10 +1,10 @@
 //! Checks how long the server keeps its binlog, which limits how long tailpost may be stopped.
 
+use tailpost_clients::hosting::DatabaseHosting;
 use tailpost_clients::mysql::MysqlClientError;
 use tailpost_clients::mysql::client::MysqlClient;
 use tailpost_core::report::finding::Finding;
 
-use crate::DatabaseHosting;
 use crate::mysql::connection::managed::SET_RDS_RETENTION;
 use crate::mysql::connection::server::ServerVariables;
 use crate::mysql::error::MysqlError;

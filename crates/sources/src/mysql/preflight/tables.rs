@@ -25,8 +25,8 @@ use crate::mysql::monitor::coverage::{self, ListedTable};
 use crate::mysql::sql::ddl::split_schema_and_table;
 use crate::mysql::start::binlog_mismatch::next_transaction;
 use crate::mysql::start::given_position::resolve_start_position;
+use crate::progress::table_progress::with_progress;
 use crate::select::ChangeSelector;
-use crate::table_progress::with_progress;
 
 /// Maximum time that `tailpost check` spends reading the binlog.
 const PREVIEW: Duration = Duration::from_secs(120);

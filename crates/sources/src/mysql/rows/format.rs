@@ -1,10 +1,10 @@
 //! Converts cells that are stored in a binary form, such as numbers and dates, to text.
 
 use bytes::Bytes;
+use tailpost_core::float_text;
 
 use super::cell::CellError;
 use super::{decimal, jsonb, old_temporal, temporal, uuid_and_inet};
-use crate::float_text;
 use crate::mysql::byte_reader::uint_le;
 
 /// How to convert a cell's bytes to the text that the server would print.

@@ -17,6 +17,7 @@ use bytes::BytesMut;
 use progress::{BinlogStallDetector, ReadProgress};
 use read_rate::ReadRateMeter;
 use semi_sync::SemiSyncCommitTracker;
+use tailpost_clients::hosting::DatabaseHosting;
 use tailpost_clients::mysql::MysqlClientError;
 use tailpost_clients::mysql::client::BinlogDumpConnection;
 use tailpost_clients::mysql::packet::{HEADER_BYTES, payload_len};
@@ -34,9 +35,9 @@ use super::connection::server::Flavor;
 use super::error::MysqlError;
 use super::history::{ColumnNameResolver, schema};
 use super::monitor::{MonitorHandle, auto_increment};
-use crate::read_ahead::SMALL_READ;
+use crate::channel::read_ahead::SMALL_READ;
 use crate::select::ChangeSelector;
-use crate::{DatabaseHosting, LogChannel, TableCoverageReport};
+use crate::{LogChannel, TableCoverageReport};
 
 /// Interval for checking whether the server is silent or a batch has waited too long.
 const TICK: Duration = Duration::from_secs(1);

@@ -7,12 +7,13 @@ use tailpost_core::position::{DatabaseKind, DescribedColumn};
 use tailpost_core::row::{Column, ColumnKind, Table};
 
 use super::MysqlTableConnection;
+use crate::SqlDialect;
 use crate::mysql::connection::catalog::{CatalogQuery, CatalogRows, open_tables};
 use crate::mysql::error::MysqlError;
 use crate::mysql::history::schema::{SchemaConnection, TablePresence, quoted_table_name};
 use crate::mysql::monitor::coverage::{ListedTable, list_tables_with_retries};
-use crate::sql::{CatalogColumn, ColumnUse, SqlDialect, TableDescription};
-use crate::type_name::parse_declared_type;
+use crate::sql::type_name::parse_declared_type;
+use crate::sql::{CatalogColumn, ColumnUse, TableDescription};
 
 const FILLED_COLUMNS: CatalogQuery = CatalogQuery {
     action: "read the columns that the server fills",

@@ -11,11 +11,11 @@ use tailpost_clients::mysql::MysqlClientError;
 use tailpost_clients::mysql::client::MysqlClient;
 use tokio::time::sleep;
 
-use crate::SourceError;
 use crate::backfill::LockWatch;
 use crate::mysql::connection::endpoint::MysqlEndpoint;
 use crate::mysql::error::MysqlError;
-use crate::sql::{TableDescription, TableError};
+use crate::sql::TableDescription;
+use crate::{SourceError, TableError};
 
 pub(crate) const ER_LOCK_WAIT_TIMEOUT: u16 = 1205;
 const ACTION: &str = "look for a migration that waits for the snapshot";
@@ -82,7 +82,10 @@ impl LockWatch for MysqlLockWatch {
 
     async fn cancel_watched_query(&mut self) -> Result<(), SourceError> {
         if let Some(id) = self.watched_id {
-            self.client.query(ACTION, &format!("KILL QUERY {id}")).await?;
+            self.client
+                .query(ACTION, &format!("KILL QUERY {id}"))
+                .await
+                .map_err(MysqlError::from)?;
         }
         Ok(())
     }

@@ -3,10 +3,10 @@
 use tailpost_clients::transport::ReadActivity;
 
 use super::{MysqlTableConnection, READ};
-use crate::lost_answer::{MUTE_AFTER, RequestState, wait_until_answer_is_lost};
 use crate::mysql::connection::endpoint::MysqlEndpoint;
 use crate::mysql::connection::server::MysqlServerInfo;
 use crate::mysql::error::MysqlError;
+use crate::progress::lost_answer::{MUTE_AFTER, RequestState, wait_until_answer_is_lost};
 use crate::sql::QueryRow;
 
 /// The states in which MySQL and MariaDB wait for the client.

@@ -33,11 +33,11 @@ use super::history::schema::{SchemaConnection, TablePresence, quoted_table_name}
 use super::monitor::coverage::{self, ListedTable};
 use super::monitor::horizon::{self, TransactionList};
 use crate::backfill::LockWatch;
-use crate::horizons::HorizonWatch;
+use crate::channel::horizons::HorizonWatch;
 use crate::mysql::connection::role::{ReplicationRole, ReplicationStatus};
 use crate::select::ChangeSelector;
-use crate::sql::{DeleteOutcome, QueryRow, SqlConnection, SqlDialect, TableDescription, TableError, TimeColumn};
-use crate::{LogEnd, SourceError};
+use crate::sql::{DeleteOutcome, QueryRow, SqlConnection, TableDescription, TimeColumn};
+use crate::{LogEnd, SourceError, SqlDialect, TableError};
 
 const READ: &str = "read a table's rows";
 const COMMIT_POLL: Duration = Duration::from_millis(50);
@@ -136,7 +136,12 @@ impl SqlConnection for MysqlTableConnection {
             "SET SESSION lock_wait_timeout = {seconds} /*!50708 , max_execution_time = {millis} */ \
              /*M! , max_statement_time = {seconds} */"
         );
-        Ok(self.client.query(READ, &statement).await.map(drop)?)
+        Ok(self
+            .client
+            .query(READ, &statement)
+            .await
+            .map(drop)
+            .map_err(MysqlError::from)?)
     }
 
     async fn for_each_row(
@@ -196,7 +201,7 @@ impl SqlConnection for MysqlTableConnection {
                 "START TRANSACTION WITH CONSISTENT SNAPSHOT, READ ONLY",
                 "SAVEPOINT unlocked",
             ] {
-                self.client.query(READ, statement).await?;
+                self.client.query(READ, statement).await.map_err(MysqlError::from)?;
             }
             match since {
                 // MySQL adds a transaction to `gtid_executed` only when it is visible.
@@ -215,7 +220,10 @@ impl SqlConnection for MysqlTableConnection {
             }
             .into());
         }
-        self.client.query(READ, "ROLLBACK TO SAVEPOINT unlocked").await?;
+        self.client
+            .query(READ, "ROLLBACK TO SAVEPOINT unlocked")
+            .await
+            .map_err(MysqlError::from)?;
         Ok(())
     }
 
@@ -311,7 +319,7 @@ impl SqlConnection for MysqlTableConnection {
                     pattern.as_str()
                 )),
                 Ok(_) | Err(MysqlClientError::Server { .. }) => {}
-                Err(error) => return Err(error.into()),
+                Err(error) => return Err(MysqlError::from(error).into()),
             }
         }
         Ok(warnings)

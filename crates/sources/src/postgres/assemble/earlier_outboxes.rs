@@ -8,7 +8,7 @@ use std::collections::{BTreeSet, HashMap};
 use tailpost_core::position::Lsn;
 use tailpost_core::row::Table;
 
-use crate::renamed_outboxes::{RowInRenamedOutbox, warn_former_outbox_is_not_published};
+use crate::table_coverage::renamed_outboxes::{RowInRenamedOutbox, warn_former_outbox_is_not_published};
 
 /// The most tables that are remembered after they have left the selection. The oldest table is forgotten first.
 const MOST_FORMER_OUTBOXES: usize = 1000;

@@ -45,9 +45,9 @@ use super::pgoutput::{LogicalMessage, decode};
 use super::publication::adoption::is_add_table_message_prefix;
 use super::start::same_log_check::{SameLogCheck, SameLogStatus, log_identity_marker_of_message};
 use super::stream::socket::BACKLOG_LAG;
-use crate::dev_catch_up::DevCatchUp;
-use crate::renamed_outboxes::{RenamedOutbox, RenamedRowPolicy};
 use crate::select::ChangeSelector;
+use crate::table_coverage::dev_catch_up::DevCatchUp;
+use crate::table_coverage::renamed_outboxes::{RenamedOutbox, RenamedRowPolicy};
 
 /// The maximum number of cached message prefixes. It bounds memory if an application keeps inventing new prefixes.
 const PREFIX_CACHE: usize = 1024;

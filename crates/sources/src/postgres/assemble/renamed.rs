@@ -6,7 +6,7 @@ use tailpost_core::position::Lsn;
 
 use super::PgoutputAssembler;
 use crate::postgres::pgoutput::relation::RelationName;
-use crate::renamed_outboxes::{RenamedOutbox, RenamedRowPolicy, RowInRenamedOutbox};
+use crate::table_coverage::renamed_outboxes::{RenamedOutbox, RenamedRowPolicy, RowInRenamedOutbox};
 
 impl PgoutputAssembler {
     /// Judges an INSERT under a name that the pipeline does not select.

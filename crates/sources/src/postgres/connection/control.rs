@@ -20,8 +20,8 @@ use tokio_postgres::error::SqlState;
 use tokio_postgres::types::{ToSql, Type};
 use tokio_postgres::{Client, Row, SimpleQueryMessage};
 
-use crate::lost_answer::{MUTE_AFTER, RequestState, wait_until_answer_is_lost};
 use crate::postgres::error::PostgresError;
+use crate::progress::lost_answer::{MUTE_AFTER, RequestState, wait_until_answer_is_lost};
 
 /// The first version that can synchronise slots to standbys, as `server_version_num`.
 pub(crate) const SLOTS_FOLLOW: u32 = 170_000;

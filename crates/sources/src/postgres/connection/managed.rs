@@ -1,9 +1,9 @@
 //! Recognises a managed PostgreSQL service, and words the remedies that differ there.
 
+use tailpost_clients::hosting::DatabaseHosting;
 use tailpost_clients::postgres::PostgresClientError;
 
 use super::control::{ControlConnection, first_cell};
-use crate::DatabaseHosting;
 use crate::postgres::error::PostgresError;
 
 pub(crate) const SET_WAL_LEVEL: &str = "ALTER SYSTEM SET wal_level = 'logical'";

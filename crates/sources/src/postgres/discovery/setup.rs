@@ -3,6 +3,7 @@
 //! A DBA must be able to approve the script at a glance. So it has plain statements, in sections that say who must run
 //! them. A DO block is only for a statement that has no IF NOT EXISTS, or that differs by service.
 
+use tailpost_clients::hosting::DatabaseHosting;
 use tailpost_clients::postgres::PostgresClientError;
 use tailpost_config as config;
 use tailpost_core::report::error_text::error_chain;
@@ -11,7 +12,6 @@ use tokio_postgres::config::Host;
 use tokio_postgres::error::SqlState;
 
 use super::PostgresDiscovery;
-use crate::DatabaseHosting;
 use crate::discovery::{FoundTable, NewOutbox, OutboxPlan, ServerSetup};
 use crate::postgres::admin_sql::{BREAK, do_block, wrap_long_lines};
 use crate::postgres::connection::client::ReplicationClient;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use tailpost_core::position::PostgresPosition;
 
-use crate::horizons::{HorizonWatch, OpenTransactions};
+use crate::channel::horizons::{HorizonWatch, OpenTransactions};
 use crate::postgres::connection::control::{ControlConnection, column_value, first_cell, parse_lsn};
 use crate::postgres::error::PostgresError;
 

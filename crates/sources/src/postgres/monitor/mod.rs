@@ -34,7 +34,7 @@ use super::publication::adoption::TableAdopter;
 use super::stream::starter::ReplicationStarter;
 use super::stream::synchronous;
 use crate::TableCoverageReport;
-use crate::horizons::HorizonWatch;
+use crate::channel::horizons::HorizonWatch;
 use crate::select::ChangeSelector;
 
 const POLL: Duration = Duration::from_secs(2);

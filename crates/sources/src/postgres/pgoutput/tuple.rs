@@ -7,7 +7,8 @@ use tailpost_core::report::plural::count_of;
 use tailpost_core::row::{CellValue, Column, ColumnKind, Row, Table};
 
 use super::reader::MessageReader;
-use crate::bytea::{self, ByteaError};
+use crate::sql::bytea;
+use crate::sql::bytea::ByteaError;
 
 /// A row's cells, in the order of its relation's columns.
 #[derive(Debug, Clone, PartialEq, Eq)]

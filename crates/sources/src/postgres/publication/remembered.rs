@@ -8,7 +8,7 @@ use tailpost_core::scope::Scope;
 
 use crate::postgres::connection::control::{ControlConnection, column_value};
 use crate::postgres::error::PostgresError;
-use crate::renamed_outboxes::warn_former_outbox_is_not_published;
+use crate::table_coverage::renamed_outboxes::warn_former_outbox_is_not_published;
 
 const ACTION: &str = "list the former outboxes";
 /// Gives one row for each table, followed by one row for each of its ancestors.

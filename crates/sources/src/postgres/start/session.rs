@@ -17,7 +17,8 @@ use super::same_log_check::SameLogCheck;
 use super::setup::{PostgresStartPlan, StartSettings, check_slot_kind, log_identity_marker_at_start, plan_start};
 use super::slot_creation::{copy_slot, create_new_slot};
 use super::{notice, slot_lock};
-use crate::backfill::{BackfillPlan, ExistingRowsDecision};
+use crate::backfill::ExistingRowsDecision;
+use crate::backfill_plan::BackfillPlan;
 use crate::postgres::assemble::{DatabaseFacts, EarlierOutboxes, outbox_ids_to_remember};
 use crate::postgres::connection::client::ReplicationClient;
 use crate::postgres::connection::control::ControlConnection;
@@ -71,7 +72,7 @@ pub(crate) async fn open_wal_stream(
         config: &source.config,
         selector,
         source_status: log.source_status.clone(),
-        backfill: log.diversion.as_ref().map(|diversion| Arc::clone(&diversion.plan)),
+        backfill: log.diversion.as_ref().map(|diversion| Arc::clone(diversion.plan())),
     };
     let mut choice = UsableServerSearch::new(&source.config)?;
     loop {

@@ -10,11 +10,11 @@ use tailpost_core::position::{Landmark, Lsn};
 use tokio::time::timeout;
 
 use super::same_log_check::{SameLogCheck, SameLogStatus, log_identity_marker_of_message};
-use crate::bytea;
 use crate::postgres::connection::client::ReplicationClient;
 use crate::postgres::connection::control::{quote_identifier, quote_literal};
 use crate::postgres::error::PostgresError;
 use crate::postgres::pgoutput::{LogicalMessage, decode};
+use crate::sql::bytea;
 
 const TRIAL_TIME: Duration = Duration::from_secs(10);
 

@@ -14,9 +14,9 @@ use tailpost_core::position::Lsn;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::{Instant, timeout};
 
+use crate::channel::read_ahead::SMALL_READ;
 use crate::postgres::error::PostgresError;
 use crate::postgres::pgoutput::wire::StandbyStatus;
-use crate::read_ahead::SMALL_READ;
 
 /// The interval between status updates to the server. It is well below our `wal_sender_timeout` of 10 s, and below any
 /// likely custom value.

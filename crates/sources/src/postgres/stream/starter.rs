@@ -12,7 +12,6 @@ use tailpost_core::position::Lsn;
 use tokio::time::{sleep, timeout};
 
 use super::socket::{ReplicationSocket, write_standby_status_update};
-use crate::bytea;
 use crate::ownership::IdentityLocks;
 use crate::postgres::connection::client::ReplicationClient;
 use crate::postgres::connection::control::{quote_identifier, quote_literal};
@@ -21,6 +20,7 @@ use crate::postgres::error::PostgresError;
 use crate::postgres::pgoutput::encoding::Encoding;
 use crate::postgres::start::ownership::take_identity_locks;
 use crate::postgres::start::setup::ClusterFacts;
+use crate::sql::bytea;
 
 /// The time limit for the server's answer to START_REPLICATION. The server answers before it reads any log.
 const START_TIMEOUT: Duration = Duration::from_secs(60);

@@ -8,13 +8,14 @@ use tailpost_core::event::SelectedAs;
 use tailpost_core::row::{Column, ColumnKind, NameCase, Table};
 use tokio_postgres::Row;
 
+use crate::SqlDialect;
 use crate::postgres::connection::control::{ControlConnection, column_value, quote_identifier};
 use crate::postgres::error::PostgresError;
 use crate::postgres::pgoutput::types::{column_kind, declared_type};
 use crate::postgres::publication::adoption::copy::{LoggedColumns, query_columns};
 use crate::postgres::publication::catalog::{MatchedRelations, PublishedTable, PublishedTables, TableFacts};
 use crate::select::ChangeSelector;
-use crate::sql::{CatalogColumn, ColumnUse, SqlDialect, TableDescription};
+use crate::sql::{CatalogColumn, ColumnUse, TableDescription};
 
 /// The ids of the types for a time.
 const DATE: u32 = 1082;

@@ -27,10 +27,8 @@ use super::publication::PublicationCoverage;
 use super::stream::starter::ReplicationStarter;
 use crate::backfill::LockWatch;
 use crate::select::ChangeSelector;
-use crate::sql::{
-    DeleteOutcome, Partitions, QueryRow, SqlConnection, SqlDialect, TableDescription, TableError, TimeColumn,
-};
-use crate::{LogEnd, SourceError};
+use crate::sql::{DeleteOutcome, Partitions, QueryRow, SqlConnection, TableDescription, TimeColumn};
+use crate::{LogEnd, SourceError, SqlDialect, TableError};
 
 const READ: &str = "read a table's rows";
 const COMMIT_POLL: Duration = Duration::from_millis(50);

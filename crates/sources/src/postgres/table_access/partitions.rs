@@ -5,12 +5,12 @@ use jiff::{SignedDuration, Timestamp};
 use tailpost_core::row::ColumnKind;
 
 use super::PostgresTableConnection;
-use crate::SourceError;
 use crate::postgres::connection::control::{column_value, first_cell, quote_literal};
 use crate::postgres::connection::pooler;
 use crate::postgres::pgoutput::relation::RelationName;
 use crate::select::ChangeSelector;
-use crate::sql::{OldPartition, PartitionAttachment, Partitions, TableDescription, TableError, TimeColumn, TimeRange};
+use crate::sql::{OldPartition, PartitionAttachment, Partitions, TableDescription, TimeColumn, time_range_condition};
+use crate::{SourceError, TableError, TimeRange};
 
 const ACTION: &str = "list the partitions of an outbox table";
 
@@ -126,7 +126,12 @@ impl Partitions for PostgresTableConnection {
         } else {
             until
         };
-        let is_old = TimeRange { since: None, until }.sql_condition("ends", table.column_kind(time.at), &time.form);
+        let is_old = time_range_condition(
+            &TimeRange { since: None, until },
+            "ends",
+            table.column_kind(time.at),
+            &time.form,
+        );
         let parent = quote_literal(&table.quoted);
         let mark = quote_literal(&detach_comment_prefix(table));
         let end = "substring(pg_get_expr(c.relpartbound, c.oid) FROM ' TO \\(''?([^'')]+)''?\\)$')";

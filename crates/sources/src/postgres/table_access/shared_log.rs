@@ -7,11 +7,12 @@ use jiff::{SignedDuration, Timestamp};
 use tailpost_core::position::{Landmark, Lsn, PostgresPosition, ReaderIdentity};
 
 use super::PostgresTableConnection;
+use crate::TimeRange;
 use crate::postgres::connection::control::first_cell;
 use crate::postgres::error::PostgresError;
 use crate::postgres::monitor::horizon::query_server_start_us;
 use crate::postgres::start::timeline::convert_to_server_timeline;
-use crate::sql::{TableDescription, TimeColumn, TimeRange};
+use crate::sql::{TableDescription, TimeColumn};
 
 /// How much of the pipeline's history a server provably has.
 #[derive(Debug, Clone, Copy)]

@@ -7,10 +7,10 @@ use tailpost_core::event::{Change, ChangeOrigin, Operation, OversizedChange, Row
 use tailpost_core::row::{CellValue, ColumnKind, Row};
 
 use super::keys::RowKey;
-use crate::SourceError;
 use crate::backfill::row_sender::SnapshotRow;
 use crate::sql::backfill::plan::TableToBackfill;
-use crate::sql::{QueryRow, SqlDialect, TableConnection, TableDescription};
+use crate::sql::{QueryRow, TableConnection, TableDescription};
+use crate::{SourceError, SqlDialect};
 
 /// The size that a chunk aims at.
 const CHUNK_BYTES: usize = 4 << 20;

@@ -3,7 +3,8 @@
 use bytes::Bytes;
 use rusqlite::{Connection, params_from_iter};
 
-use crate::sql::{QueryRow, TableError};
+use crate::TableError;
+use crate::sql::QueryRow;
 
 pub(crate) struct RowKeySpillFile {
     database: Connection,

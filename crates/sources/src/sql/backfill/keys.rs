@@ -11,9 +11,9 @@ use tailpost_core::position::{RowIdentity, TableCursor, TiedRows};
 use tailpost_core::row::CellValue;
 
 use super::key_query::{KeyQuery, PAGE_ROWS};
-use crate::SourceError;
 use crate::sql::backfill::plan::TableToBackfill;
-use crate::sql::{QueryRow, SqlDialect, TableConnection, TableError};
+use crate::sql::{QueryRow, TableConnection};
+use crate::{SourceError, SqlDialect, TableError};
 
 /// The age of a row's transaction, the number of its statement there, and the row's place in its file.
 const WRITTEN: [&str; 3] = [

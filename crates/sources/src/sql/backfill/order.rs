@@ -7,8 +7,8 @@ use tailpost_config::pipeline::find_column;
 use tailpost_core::event::SelectedAs;
 
 use super::key_query::PAGE_ROWS;
-use crate::SourceError;
-use crate::sql::{ColumnUse, SqlDialect, TableConnection, TableDescription, TableError};
+use crate::sql::{ColumnUse, TableConnection, TableDescription};
+use crate::{SourceError, SqlDialect, TableError};
 
 /// The most rows that are searched for a doubtful order.
 const MOST_SEARCHED: u64 = 1_000_000;

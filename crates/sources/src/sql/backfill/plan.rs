@@ -5,13 +5,13 @@ use tailpost_core::event::SelectedAs;
 use tailpost_core::position::{BackfillScope, TableCursor, TiedRows};
 
 use super::order::RowOrder;
-use crate::SourceError;
 use crate::backfill::cursor_cipher::{self, CursorCipher};
-use crate::backfill::plan::{BackfillPlan, BackfillPurpose, named_order};
+use crate::backfill_plan::{BackfillPlan, BackfillPurpose, named_order};
+use crate::progress::table_progress::with_progress;
 use crate::sql::refill::migration::has_rows_older_than_counter;
 use crate::sql::refill::rows::doubtful_rows_condition;
-use crate::sql::{TableConnection, TableDescription, TableError, TimeColumn, join_with_and};
-use crate::table_progress::with_progress;
+use crate::sql::{TableConnection, TableDescription, TimeColumn, join_with_and};
+use crate::{SourceError, TableError};
 
 const NAME_THE_TIME: &str = "name the column with the event's time in `columns.timestamp` of the outbox processor, or \
                              with --time-column";

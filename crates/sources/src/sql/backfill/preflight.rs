@@ -6,10 +6,11 @@ use tailpost_core::report::plural::count_of;
 
 use super::plan::TableToBackfill;
 use crate::SourceError;
+use crate::backfill::ExistingRowsDecision;
 use crate::backfill::preflight::{BACKFILL, EXISTING, ExistingRowsCheck, describe_unsent_rows};
-use crate::backfill::{BackfillPlan, ExistingRowsDecision};
+use crate::backfill_plan::BackfillPlan;
+use crate::progress::table_progress::with_progress;
 use crate::sql::{TableConnection, TableDescription};
-use crate::table_progress::with_progress;
 
 /// A count stops here, so that a check stays quick.
 const MOST_COUNTED: u64 = 10_000_000;

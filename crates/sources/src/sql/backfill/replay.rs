@@ -7,12 +7,12 @@ use tailpost_core::row::ColumnKind;
 use tailpost_core::time::time_format::TimeFormat;
 
 use super::plan::pattern_matches_table;
-use crate::SourceError;
-use crate::backfill::RowReplay;
-use crate::backfill::plan::checksum_of_row_selection;
+use crate::backfill_plan::checksum_of_row_selection;
+use crate::channel::run_history::integer_key_column;
+use crate::replay::rows::RowReplay;
 use crate::replay::{ReplayedTable, truncate_to_second};
-use crate::run_history::integer_key_column;
-use crate::sql::{TableConnection, TableDescription, TimeColumn, TimeRange, join_with_and};
+use crate::sql::{TableConnection, TableDescription, TimeColumn, join_with_and};
+use crate::{SourceError, TimeRange};
 
 /// Clocks may differ by this much. No zone is this near to UTC.
 const CLOCK_SKEW: SignedDuration = SignedDuration::from_mins(10);

@@ -16,10 +16,11 @@ use super::keys::KeyPageReader;
 use super::plan::TableToBackfill;
 use crate::backfill::log_redirect::BackfillChannels;
 use crate::backfill::row_sender::RowSender;
-use crate::backfill::{BackfillPlan, InsertIdentifier, LockWatch, Snapshot};
-use crate::sql::{TableConnection, TableDescription, TableError};
-use crate::table_progress::with_progress;
-use crate::{LogEnd, SourceError};
+use crate::backfill::{InsertIdentifier, LockWatch, Snapshot};
+use crate::backfill_plan::BackfillPlan;
+use crate::progress::table_progress::with_progress;
+use crate::sql::{TableConnection, TableDescription};
+use crate::{LogEnd, SourceError, TableError};
 
 /// How long the wait for open transactions may take before a warning is logged.
 const COMMIT_PATIENCE: Duration = Duration::from_secs(5);

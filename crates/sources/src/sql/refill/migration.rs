@@ -8,9 +8,9 @@ use jiff::Timestamp;
 use tailpost_core::position::{Horizon, RowsBeforeGap};
 
 use super::rows::before_bound_condition;
-use crate::SourceError;
 use crate::backfill::refill::bounds::{COMMIT_DELAY_US, RowBound};
-use crate::sql::{ColumnUse, SqlDialect, TableConnection, TableDescription, TimeColumn, TimeRange};
+use crate::sql::{ColumnUse, TableConnection, TableDescription, TimeColumn};
+use crate::{SourceError, SqlDialect, TimeRange};
 
 const SECOND_US: i64 = 1_000_000;
 

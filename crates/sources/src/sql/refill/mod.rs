@@ -10,13 +10,13 @@ use tailpost_core::position::{HighestKeys, Horizon, LogCoordinates, Position, Ro
 use tailpost_core::report::diagnosis::Diagnosis;
 
 use super::backfill::plan::{TableToBackfill, pattern_matches_table};
-use crate::SourceError;
-use crate::backfill::plan::named_order;
 use crate::backfill::refill::doubts::{OutboxOutlook, OutboxTraits, OutboxWords, RowsToRefill, TableEvidence};
 use crate::backfill::refill::survey::{MAY_MISS_TABLES, PipelinePast, RefillOutlook, RefillSurvey};
+use crate::backfill_plan::named_order;
 use crate::error::GapKind;
-use crate::sql::{ColumnUse, SqlDialect, TableConnection, TableDescription, TableError, TimeColumn};
-use crate::table_progress::with_progress;
+use crate::progress::table_progress::with_progress;
+use crate::sql::{ColumnUse, TableConnection, TableDescription, TimeColumn};
+use crate::{SourceError, SqlDialect, TableError};
 
 const POSTGRES: OutboxWords = OutboxWords {
     rows: "rows",

@@ -6,10 +6,10 @@ use jiff::{SignedDuration, Timestamp};
 use tailpost_core::position::RowsBeforeGap;
 use tailpost_core::row::CellValue;
 
-use crate::SourceError;
 use crate::backfill::refill::bounds::RowBound;
 use crate::sql::backfill::plan::TableToBackfill;
-use crate::sql::{ColumnUse, TableConnection, TableDescription, TimeColumn, TimeRange, join_with_and};
+use crate::sql::{ColumnUse, TableConnection, TableDescription, TimeColumn, join_with_and};
+use crate::{SourceError, TimeRange};
 
 /// No zone is further from UTC.
 const FURTHEST_ZONE: SignedDuration = SignedDuration::from_hours(14);

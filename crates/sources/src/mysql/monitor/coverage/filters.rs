@@ -1,12 +1,12 @@
 //! Detects server settings that keep changes out of the binlog: binlog filters, replication filters, and a replica that
 //! does not log replicated changes.
 
+use tailpost_clients::hosting::DatabaseHosting;
 use tailpost_clients::mysql::MysqlClientError;
 use tailpost_clients::mysql::client::MysqlClient;
 use tailpost_config::NamePattern;
 use tailpost_core::row::NameCase;
 
-use crate::DatabaseHosting;
 use crate::mysql::connection::managed;
 use crate::mysql::connection::server::{Flavor, ServerVariables, flavor_from_version};
 use crate::mysql::error::MysqlError;

@@ -15,9 +15,8 @@ mod opaque;
 mod tests;
 
 pub(crate) use opaque::JsonbOpaqueValueError;
+use tailpost_core::float_text;
 use tailpost_json::unescaped_prefix_len;
-
-use crate::float_text;
 
 /// The maximum nesting depth of a JSON document that MySQL accepts (`JSON_DOCUMENT_MAX_DEPTH`).
 const MAX_DEPTH: usize = 100;

@@ -8,11 +8,11 @@ use tailpost_stores::marks::EarlierRunMark;
 
 use super::ownership::SlotAdmission;
 use super::setup::{ClusterFacts, check_same_server};
-use crate::RecoveryOverride;
-use crate::ownership::{EarlierRuns, LockHolder, OwnershipError, PipelineIdentity};
+use crate::ownership::{EarlierRuns, LockHolder, PipelineIdentity};
 use crate::postgres::connection::control::SlotFacts;
 use crate::postgres::error::PostgresError;
 use crate::postgres::publication::readers::SlotReader;
+use crate::{OwnershipError, RecoveryOverride};
 
 /// Judges the marks of a pipeline that has no checkpoint, and would read the slot `own`.
 #[derive(Clone, Copy)]

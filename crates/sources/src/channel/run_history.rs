@@ -11,14 +11,14 @@ use tailpost_core::position::{EventPosition, FirstRun, ReaderIdentity};
 use tailpost_core::row::{ColumnKind, Row, Table};
 use tailpost_core::time::time_format::{EarliestTime, TimeFormat};
 
-use crate::horizons::ObservedRows;
+use crate::channel::horizons::ObservedRows;
 
 /// The end of an outbox's rows moves in steps of this size, because each change of the facts writes the checkpoint's copy.
 const STEP_US: i64 = 10_000_000;
 const MOST_TABLES: usize = 10_000;
 
 #[derive(Debug, Default)]
-pub(super) struct RunHistoryRecorder {
+pub(crate) struct RunHistoryRecorder {
     fields: OutboxFields,
     /// `None` before the first batch, and for a reader that saves no position.
     first_run: Option<FirstRun>,
@@ -40,7 +40,7 @@ struct WatchedTable {
 }
 
 /// The table's first key column, if it is an integer.
-pub(super) fn integer_key_column(table: &Table) -> Option<usize> {
+pub(crate) fn integer_key_column(table: &Table) -> Option<usize> {
     let first = table.columns.iter().position(|column| column.key);
     first.filter(|at| table.keyed && table.columns[*at].kind == ColumnKind::Integer)
 }
@@ -57,7 +57,7 @@ fn keep_minimum(known: &mut Option<i64>, seen: Option<i64>) {
 }
 
 impl RunHistoryRecorder {
-    pub(super) fn new(fields: &OutboxFields) -> Self {
+    pub(crate) fn new(fields: &OutboxFields) -> Self {
         Self {
             fields: fields.clone(),
             ..Self::default()
@@ -65,7 +65,7 @@ impl RunHistoryRecorder {
     }
 
     /// Returns the times and keys of the batch's outbox rows.
-    pub(super) fn observe_batch(&mut self, batch: &LogBatch) -> ObservedRows {
+    pub(crate) fn observe_batch(&mut self, batch: &LogBatch) -> ObservedRows {
         let mut observed = ObservedRows::default();
         let known = || batch.end.reader_identity()?.history.first_run.clone();
         let Some(mut first_run) = self.first_run.take().or_else(known) else {
@@ -173,7 +173,7 @@ impl RunHistoryRecorder {
     }
 
     /// `slot_made_us` is when this process made the slot for replays, or 0.
-    pub(super) fn add_run_history_to_position(&mut self, batch: &mut LogBatch, slot_made_us: i64) {
+    pub(crate) fn add_run_history_to_position(&mut self, batch: &mut LogBatch, slot_made_us: i64) {
         let Some(read_by) = batch.end.reader_identity_mut() else {
             return;
         };

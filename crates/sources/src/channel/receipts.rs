@@ -18,15 +18,15 @@ const ROW_END: &str = "row_end";
 
 /// The columns of a table from which its rows' prints are made.
 #[derive(Debug, Clone)]
-pub(super) struct FingerprintColumns {
-    pub(super) named: Arc<PrintedTable>,
-    pub(super) key: Vec<usize>,
-    pub(super) content: Vec<usize>,
+pub(crate) struct FingerprintColumns {
+    pub(crate) named: Arc<PrintedTable>,
+    pub(crate) key: Vec<usize>,
+    pub(crate) content: Vec<usize>,
 }
 
 impl FingerprintColumns {
     /// The columns for new prints. `is_known` says which cells a row has.
-    pub(super) fn choose_for_new_fingerprints(
+    pub(crate) fn choose_for_new_fingerprints(
         table: &Table,
         fields: &OutboxFields,
         is_known: impl Fn(usize) -> bool,
@@ -59,7 +59,7 @@ impl FingerprintColumns {
     }
 
     /// The columns of earlier prints; `None` if the table has lost one of them.
-    pub(super) fn find_for_stored_fingerprints(table: &Table, named: &Arc<PrintedTable>) -> Option<Self> {
+    pub(crate) fn find_for_stored_fingerprints(table: &Table, named: &Arc<PrintedTable>) -> Option<Self> {
         let indexes = |names: &[String]| names.iter().map(|name| table.column_index(name)).collect::<Option<_>>();
         Some(Self {
             key: indexes(&named.key)?,
@@ -68,7 +68,7 @@ impl FingerprintColumns {
         })
     }
 
-    pub(super) fn row_fingerprint(&self, values: &[CellValue]) -> Option<RowFingerprint> {
+    pub(crate) fn row_fingerprint(&self, values: &[CellValue]) -> Option<RowFingerprint> {
         RowFingerprint::new(values, &self.key, &self.content)
     }
 }

@@ -10,7 +10,7 @@ use tailpost_core::position::Position;
 const STEP_BYTES: u64 = 1 << 20;
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(super) enum CheckpointEchoFilter {
+pub(crate) enum CheckpointEchoFilter {
     #[default]
     Off,
     /// The first batch of a connection always passes, because it may follow a fail-over or an accepted gap.
@@ -20,7 +20,7 @@ pub(super) enum CheckpointEchoFilter {
 
 impl CheckpointEchoFilter {
     /// Sets the batch's end back to `last` if the step from there is not worth a save. Then returns the true end.
-    pub(super) fn hold_back_small_position_advance(
+    pub(crate) fn hold_back_small_position_advance(
         &mut self,
         batch: &mut LogBatch,
         last: Option<&Position>,

@@ -4,17 +4,17 @@ use tailpost_core::position::DatabaseKind;
 use tailpost_core::position::DatabaseKind::{Mariadb, Mysql, Postgres};
 use tailpost_core::row::{DeclaredType, SqlScalar};
 
-pub(super) struct SqlTypeName {
+pub(crate) struct SqlTypeName {
     /// In lower case, without arguments and attributes.
-    pub(super) name: String,
+    pub(crate) name: String,
     /// The first argument: a length or a precision.
-    pub(super) size: Option<u16>,
-    pub(super) scale: Option<u16>,
+    pub(crate) size: Option<u16>,
+    pub(crate) scale: Option<u16>,
     is_unsigned: bool,
 }
 
 impl SqlTypeName {
-    pub(super) fn parse(written: &str) -> Option<Self> {
+    pub(crate) fn parse(written: &str) -> Option<Self> {
         let written = written.to_lowercase();
         let (head, rest) = written.split_once('(').unwrap_or((&written, ")"));
         let (arguments, tail) = rest.rsplit_once(')')?;
@@ -66,7 +66,7 @@ impl SqlTypeName {
     }
 }
 
-pub(super) fn parse_declared_type(written: &str, database: DatabaseKind) -> DeclaredType {
+pub(crate) fn parse_declared_type(written: &str, database: DatabaseKind) -> DeclaredType {
     // MariaDB marks an old storage format with a comment.
     let written = written.split_once("/*").map_or(written, |(before, _)| before);
     let scalar = SqlTypeName::parse(written).and_then(|name| name.to_scalar(database));

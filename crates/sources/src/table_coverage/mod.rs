@@ -3,6 +3,9 @@
 //! Each source makes a [`TableCoverageResult`] at its start and while it runs. [`TableCoverageReport`] turns comparisons into readiness, and
 //! logs each finding once. `tailpost check` prints the same comparison.
 
+pub(crate) mod dev_catch_up;
+pub(crate) mod renamed_outboxes;
+
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -13,28 +16,28 @@ use tailpost_core::row::NameCase;
 use tailpost_core::status::SourceStatus;
 use tokio::time::Instant;
 
-use crate::dev_catch_up::DevCatchUp;
-use crate::renamed_outboxes::RenamedOutbox;
+use crate::table_coverage::dev_catch_up::DevCatchUp;
+use crate::table_coverage::renamed_outboxes::RenamedOutbox;
 
 /// The result of one comparison of the selected tables with the server. Each text names the table and the remedy.
 #[derive(Debug, Clone, Default)]
-pub(super) struct TableCoverageResult {
+pub(crate) struct TableCoverageResult {
     /// The selected tables that exist, as `schema.table`.
-    pub(super) tables: BTreeSet<String>,
+    pub(crate) tables: BTreeSet<String>,
     /// Problems that lose or damage events until an operator acts.
-    pub(super) faults: Vec<String>,
+    pub(crate) faults: Vec<String>,
     /// Mistakes in the pipeline file, for which `tailpost check` fails and a running pipeline only warns.
-    pub(super) mistakes: Vec<String>,
+    pub(crate) mistakes: Vec<String>,
     /// Limits that may be intended. Events still arrive.
-    pub(super) warnings: Vec<String>,
+    pub(crate) warnings: Vec<String>,
     /// Patterns without a table. The events of a table that is created later will arrive.
-    pub(super) unmatched: Vec<(NamePattern, String)>,
+    pub(crate) unmatched: Vec<(NamePattern, String)>,
     /// `check` fails for it at once. A running pipeline passes it to [`TableCoverageReport::report_replica`].
-    pub(super) stopped_replica: Option<StoppedReplica>,
+    pub(crate) stopped_replica: Option<StoppedReplica>,
 }
 
 impl TableCoverageResult {
-    pub(super) fn add_column_problems(&mut self, problems: Vec<ColumnProblem>) {
+    pub(crate) fn add_column_problems(&mut self, problems: Vec<ColumnProblem>) {
         for ColumnProblem { text, severity } in problems {
             match severity {
                 Severity::NotReady => self.faults.push(text),
@@ -45,7 +48,7 @@ impl TableCoverageResult {
     }
 
     /// The lines for `tailpost check`.
-    pub(super) fn into_findings(self, is_first_start: bool) -> Vec<Finding> {
+    pub(crate) fn into_findings(self, is_first_start: bool) -> Vec<Finding> {
         let faults = self
             .faults
             .into_iter()
@@ -66,7 +69,7 @@ impl TableCoverageResult {
 
 /// Patterns for the outboxes' names in the DSN's database. Empty if the pipeline selects an outbox in that database.
 /// A table that matches one suggests that the pipeline file was written for another database of the server.
-pub(super) fn unselected_outbox_patterns(
+pub(crate) fn unselected_outbox_patterns(
     outboxes: &[NamePattern],
     database: Option<&str>,
     case: NameCase,
@@ -78,7 +81,7 @@ pub(super) fn unselected_outbox_patterns(
     }))
 }
 
-pub(super) fn describe_unselected_outbox(table: &str) -> String {
+pub(crate) fn describe_unselected_outbox(table: &str) -> String {
     format!(
         "`{table}` is in the DSN's database, but its events are not sent: `outbox.tables` names only other databases. \
          Remedy: correct the database's name in `outbox.tables` or in the DSN"
@@ -93,14 +96,14 @@ fn may_start_without_table(pattern: &NamePattern, is_first_start: bool) -> bool 
 
 /// A read-only server's own report that it applies no changes. Its log is idle, although events may wait on the primary.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct StoppedReplica {
-    pub(super) text: String,
+pub(crate) struct StoppedReplica {
+    pub(crate) text: String,
     /// Differs between two reports if the server has applied changes meanwhile, or is another server.
-    pub(super) state: String,
+    pub(crate) state: String,
 }
 
 impl StoppedReplica {
-    pub(super) fn into_finding(self) -> Finding {
+    pub(crate) fn into_finding(self) -> Finding {
         Finding::bad("replica", self.text)
     }
 }
@@ -130,23 +133,23 @@ struct ReportedFaults {
 }
 
 impl TableCoverageReport {
-    pub(super) fn for_dev(catch_up: DevCatchUp) -> Self {
+    pub(crate) fn for_dev(catch_up: DevCatchUp) -> Self {
         let report = Self::default();
         report.lock().dev = Some(catch_up);
         report
     }
 
-    pub(super) fn is_dev(&self) -> bool {
+    pub(crate) fn is_dev(&self) -> bool {
         self.lock().dev.is_some()
     }
 
     /// `None` unless the reader is `run --dev`.
-    pub(super) fn dev_catch_up(&self) -> Option<DevCatchUp> {
+    pub(crate) fn dev_catch_up(&self) -> Option<DevCatchUp> {
         self.lock().dev.clone()
     }
 
     /// Under `run --dev`, says in one line that the tables begin anew. Returns false for any other reader.
-    pub(super) fn report_reset_if_dev(&self, cause: &str) -> bool {
+    pub(crate) fn report_reset_if_dev(&self, cause: &str) -> bool {
         let mut reported = self.lock();
         if reported.dev.is_some() {
             reported.has_new_reset = true;
@@ -156,22 +159,22 @@ impl TableCoverageReport {
     }
 
     /// Whether a reset was reported since the last call.
-    pub(super) fn take_has_new_reset(&self) -> bool {
+    pub(crate) fn take_has_new_reset(&self) -> bool {
         std::mem::take(&mut self.lock().has_new_reset)
     }
 
     /// Notes that the pipeline has no checkpoint.
-    pub(super) fn note_first_start(&self) {
+    pub(crate) fn note_first_start(&self) {
         self.lock().is_first_start = true;
     }
 
-    pub(super) fn has_faults(&self) -> bool {
+    pub(crate) fn has_faults(&self) -> bool {
         let reported = self.lock();
         !reported.faults.is_empty() || reported.replica_stopped.is_some()
     }
 
     /// A replica may be stopped for `timeout`, as during a restart of its primary.
-    pub(super) fn report_replica(
+    pub(crate) fn report_replica(
         &self,
         source_status: &SourceStatus,
         stopped: Option<StoppedReplica>,
@@ -192,7 +195,7 @@ impl TableCoverageReport {
         }
     }
 
-    pub(super) fn report_coverage_changes(&self, source_status: &SourceStatus, now: TableCoverageResult) {
+    pub(crate) fn report_coverage_changes(&self, source_status: &SourceStatus, now: TableCoverageResult) {
         let mut reported = self.lock();
         let patterns = now.unmatched.iter().map(|(pattern, _)| pattern);
         let awaited = patterns.filter(|pattern| match reported.last {
@@ -217,7 +220,7 @@ impl TableCoverageReport {
     }
 
     /// Reports rows in an outbox whose new name the pipeline does not select.
-    pub(super) fn report_insert_into_renamed_outbox(
+    pub(crate) fn report_insert_into_renamed_outbox(
         &self,
         source_status: &SourceStatus,
         RenamedOutbox { before, now }: RenamedOutbox,
@@ -232,7 +235,7 @@ impl TableCoverageReport {
     }
 
     /// Reports events that were missed. The pipeline stays not ready until an operator restarts it.
-    pub(super) fn report_missed_events(&self, source_status: &SourceStatus, text: String) {
+    pub(crate) fn report_missed_events(&self, source_status: &SourceStatus, text: String) {
         let mut reported = self.lock();
         if reported.losses.insert(text) {
             reported.publish_to_status(source_status);

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::preparation::note_work;
+use crate::progress::preparation::note_work;
 
 /// The time before the first log line, and between two lines.
 const PAUSE: Duration = Duration::from_secs(5);

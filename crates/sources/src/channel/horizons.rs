@@ -106,8 +106,8 @@ impl HorizonWatch {
 
 /// Adds the horizons to the batches of one connection.
 #[derive(Debug)]
-pub(super) struct HorizonRecorder {
-    pub(super) watch: HorizonWatch,
+pub(crate) struct HorizonRecorder {
+    pub(crate) watch: HorizonWatch,
     /// The place at which the next batch begins.
     place: LogCoordinates,
     /// The last batch without its events.
@@ -116,7 +116,7 @@ pub(super) struct HorizonRecorder {
 
 impl HorizonRecorder {
     /// `earlier` is the position before `start`. The two differ after a gap.
-    pub(super) fn new(start: &Position, earlier: Option<&Position>) -> Self {
+    pub(crate) fn new(start: &Position, earlier: Option<&Position>) -> Self {
         let mut horizons = start.horizons().cloned().unwrap_or_default();
         if let Some(earlier) = earlier.and_then(Position::horizons) {
             Arc::make_mut(&mut horizons).inherit_from(earlier);
@@ -129,14 +129,14 @@ impl HorizonRecorder {
     }
 
     /// Replaces the evidence of which rows were read, because the stream begins after a gap.
-    pub(super) fn restart_after_gap(&mut self, horizon: Option<Horizon>, keys: HighestKeys) {
+    pub(crate) fn restart_after_gap(&mut self, horizon: Option<Horizon>, keys: HighestKeys) {
         let mut state = self.watch.lock_state();
         state.keys_at_last_report = keys.clone();
         let horizons = Arc::make_mut(&mut state.horizons);
         (horizons.list, horizons.keys) = (Vec::from_iter(horizon), keys);
     }
 
-    pub(super) fn add_to_batch(&mut self, batch: &mut LogBatch, rows: &ObservedRows) {
+    pub(crate) fn add_to_batch(&mut self, batch: &mut LogBatch, rows: &ObservedRows) {
         let mut state = self.watch.lock_state();
         if rows.last_us.is_some() {
             Arc::make_mut(&mut state.horizons).last_row_us = rows.last_us;
@@ -165,7 +165,7 @@ impl HorizonRecorder {
     }
 
     /// An empty batch that can carry a new horizon to the checkpoint; `None` if there is no new horizon.
-    pub(super) fn batch_for_new_horizon(&self) -> Option<LogBatch> {
+    pub(crate) fn batch_for_new_horizon(&self) -> Option<LogBatch> {
         let has_news = self.watch.lock_state().found.is_some();
         self.last.as_ref().filter(|_| has_news).cloned()
     }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use tokio::time::sleep;
 
-use crate::preparation::note_work;
+use crate::progress::preparation::note_work;
 
 const LOOK: Duration = Duration::from_secs(10);
 /// The patience for a connection on which each arriving byte is noticed.

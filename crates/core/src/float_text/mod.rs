@@ -19,12 +19,12 @@ const MAX_WRITTEN_OUT: f64 = 1e15;
 const MIN_POINT: i32 = -14;
 
 /// Appends a FLOAT as text. Infinity and NaN, which no column can hold, are printed as `0`, as the servers do.
-pub(crate) fn write_float(value: f32, out: &mut Vec<u8>) {
+pub fn write_float(value: f32, out: &mut Vec<u8>) {
     write_float_in_server_notation(f64::from(value), zmij::Buffer::new().format(value), out);
 }
 
 /// Appends a DOUBLE as text. Infinity and NaN, which no column can hold, are printed as `0`, as the servers do.
-pub(crate) fn write_double(value: f64, out: &mut Vec<u8>) {
+pub fn write_double(value: f64, out: &mut Vec<u8>) {
     let mut buffer = zmij::Buffer::new();
     let text = buffer.format(value);
     // Fast path: if no exponent is needed, `zmij`'s text differs from the server's only by the `.0` after a whole

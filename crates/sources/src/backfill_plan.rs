@@ -3,7 +3,7 @@
 use tailpost_config::{BackfillConfig, NamePattern, Pipeline, SourceConfig};
 use tailpost_core::position::{BackfillScope, RowsBeforeGap};
 
-use super::replay::RowReplay;
+use crate::replay::rows::RowReplay;
 
 /// The rows to read before the log.
 #[derive(Debug)]

@@ -11,18 +11,18 @@ use tailpost_core::status::{PipelineStatus, SourceEvidence};
 use tokio::sync::mpsc;
 
 use super::checkpoint_echo::CheckpointEchoFilter;
-use super::cleanup::RowFingerprinter;
 use super::horizons::{HorizonRecorder, HorizonWatch};
-use super::layouts::LayoutUnpacker;
 use super::read_ahead::{ReadAhead, ReadAheadShare};
-use super::replay::ReplayFilter;
 use super::run_history::RunHistoryRecorder;
+use crate::channel::receipts::RowFingerprinter;
+use crate::layouts::LayoutUnpacker;
+use crate::replay::ReplayFilter;
 
 /// Sends batches to the relay. The channel is bounded: while it is full, the source stops reading from the server.
 #[derive(Debug)]
 pub struct BatchSender {
     sender: Option<mpsc::Sender<LogBatch>>,
-    pub(super) last: Option<Position>,
+    pub(crate) last: Option<Position>,
     status: Option<Arc<PipelineStatus>>,
     echo: CheckpointEchoFilter,
     share: ReadAheadShare,
@@ -34,12 +34,12 @@ pub struct BatchSender {
     replayed: Option<ReplayFilter>,
     run_history: RunHistoryRecorder,
     /// Whether the reader is a pipeline whose rows can fill a gap.
-    pub(super) records_horizons: bool,
+    pub(crate) records_horizons: bool,
     horizons: Option<HorizonRecorder>,
     /// Whether this connection has skipped an event that the pipeline file no longer selects.
     has_left_out: bool,
     /// Whether the batches go to a backfill instead of the relay.
-    pub(super) is_diverted: bool,
+    pub(crate) is_diverted: bool,
 }
 
 impl BatchSender {
@@ -76,12 +76,12 @@ impl BatchSender {
 
     /// How long the stream may wait for room. A backfill may leave its stream waiting while it prepares, and watches the
     /// sink itself.
-    pub(super) fn patience(&self, stall_timeout: Duration) -> Duration {
+    pub(crate) fn patience(&self, stall_timeout: Duration) -> Duration {
         if self.is_diverted { Duration::MAX } else { stall_timeout }
     }
 
     /// The size of a read and of a batch during a backlog, in bytes.
-    pub(super) fn batch_bytes_during_backlog(&self) -> usize {
+    pub(crate) fn batch_bytes_during_backlog(&self) -> usize {
         self.share.read_size_bytes()
     }
 
@@ -98,7 +98,7 @@ impl BatchSender {
     }
 
     /// Notes the position at which the next batch begins.
-    pub(super) fn set_start_position(&mut self, start: &Position) {
+    pub(crate) fn set_start_position(&mut self, start: &Position) {
         self.has_left_out = false;
         self.horizons = self
             .records_horizons
@@ -109,14 +109,14 @@ impl BatchSender {
     }
 
     /// See [`HorizonRecorder::restart_after_gap`].
-    pub(super) fn restart_horizons_after_gap(&mut self, horizon: Option<Horizon>, keys: HighestKeys) {
+    pub(crate) fn restart_horizons_after_gap(&mut self, horizon: Option<Horizon>, keys: HighestKeys) {
         if let Some(horizons) = &mut self.horizons {
             horizons.restart_after_gap(horizon, keys);
         }
     }
 
     /// Called at the start of each connection, with whether the pipeline may write to the source's own database.
-    pub(super) fn reset_checkpoint_echo_filter(&mut self, writes_to_source: bool) {
+    pub(crate) fn reset_checkpoint_echo_filter(&mut self, writes_to_source: bool) {
         if writes_to_source {
             self.echo = CheckpointEchoFilter::AfterFirstBatch;
         }
@@ -149,12 +149,12 @@ impl BatchSender {
     }
 
     /// The watch to which this connection's monitor reports; `None` if it records no horizons.
-    pub(super) fn horizon_watch(&self) -> Option<HorizonWatch> {
+    pub(crate) fn horizon_watch(&self) -> Option<HorizonWatch> {
         Some(self.horizons.as_ref()?.watch.clone())
     }
 
     /// Sends a new horizon in an empty batch, because an idle log causes no other batch. Does nothing without room.
-    pub(super) fn send_new_horizon(&mut self) {
+    pub(crate) fn send_new_horizon(&mut self) {
         if let Some(batch) = self.horizons.as_ref().and_then(HorizonRecorder::batch_for_new_horizon)
             && let Some(sender) = self.sender.clone()
             && let Ok(room) = sender.try_reserve()

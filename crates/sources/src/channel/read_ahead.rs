@@ -12,7 +12,7 @@ use tailpost_core::event::ChangeEvent;
 use tokio::time::Instant;
 
 /// The size of a read without a backlog, and the smallest size with one.
-pub(super) const SMALL_READ: usize = 16 << 10;
+pub(crate) const SMALL_READ: usize = 16 << 10;
 const LARGE_READ: usize = 256 << 10;
 /// The sum of the read sizes of all busy sources, unless each has reached the smallest size.
 const SHARED_BYTES: usize = 4 * LARGE_READ;
@@ -44,7 +44,7 @@ impl Default for ReadAhead {
 
 /// One source's part of the read-ahead.
 #[derive(Debug)]
-pub(super) struct ReadAheadShare {
+pub(crate) struct ReadAheadShare {
     all: ReadAhead,
     /// The start of the period in which this source was last counted.
     counted: Option<Instant>,
@@ -52,7 +52,7 @@ pub(super) struct ReadAheadShare {
 }
 
 impl ReadAheadShare {
-    pub(super) fn from_read_ahead(all: ReadAhead) -> Self {
+    pub(crate) fn from_read_ahead(all: ReadAhead) -> Self {
         Self {
             all,
             counted: None,
@@ -61,12 +61,12 @@ impl ReadAheadShare {
     }
 
     /// The size of a read and of a batch during a backlog, in bytes.
-    pub(super) fn read_size_bytes(&self) -> usize {
+    pub(crate) fn read_size_bytes(&self) -> usize {
         self.bytes
     }
 
     /// Takes note of a batch that this source hands over.
-    pub(super) fn mark_busy_if_batch_is_large(&mut self, batch: &LogBatch) {
+    pub(crate) fn mark_busy_if_batch_is_large(&mut self, batch: &LogBatch) {
         let bytes = || batch.events.iter().map(ChangeEvent::byte_len).sum::<usize>();
         if !batch.events.is_empty() && (batch.more_follows || bytes() >= SMALL_READ / 4) {
             self.mark_busy_and_adapt_read_size();

@@ -1,14 +1,18 @@
 //! The sources' part of a replay: they leave out the events that were never published, and count them.
 
+pub mod rows;
+pub(crate) mod time_range;
+
 use std::collections::{BTreeMap, HashSet};
+use std::fmt::Debug;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use tailpost_core::event::{Change, ChangeEvent};
 use tailpost_core::position::{FirstRun, Position, RowIdentity, SelectionHistory};
+use tailpost_core::receipt::DeliveryReceipt;
 use tailpost_core::row::Table;
 use tailpost_core::scope::{Scope, is_superset_pattern};
 
-use super::cleanup::KeptRowSet;
 use crate::TimeRange;
 
 /// The counts of the events that a replay left out or could not reach.
@@ -94,7 +98,7 @@ impl PublishHistory {
     }
 
     /// When the pipeline began to select the table; `None` if it did from its first start.
-    pub(super) fn table_added_at_us(&self, table: &Table) -> Option<i64> {
+    pub(crate) fn table_added_at_us(&self, table: &Table) -> Option<i64> {
         self.first_selected_at_us(|scope| scope.selects_table(table.name_case, &table.schema, &table.name))
     }
 
@@ -105,7 +109,7 @@ impl PublishHistory {
 }
 
 /// The start of a time's second. An event's own time may have whole seconds.
-pub(super) fn truncate_to_second(micros: i64) -> i64 {
+pub(crate) fn truncate_to_second(micros: i64) -> i64 {
     micros / 1_000_000 * 1_000_000
 }
 
@@ -113,7 +117,12 @@ pub(super) fn truncate_to_second(micros: i64) -> i64 {
 #[derive(Debug, Clone)]
 pub enum ReplayFilter {
     Log(Box<PublishedRange>),
-    Kept(Arc<KeptRowSet>),
+    Kept(Arc<dyn KeptRowLookup>),
+}
+
+/// The rows that the clean-up keeps, because nothing shows their delivery.
+pub trait KeptRowLookup: Debug + Send + Sync {
+    fn contains(&self, receipt: &DeliveryReceipt) -> bool;
 }
 
 /// The part of the log that a replay sends again.
@@ -134,7 +143,7 @@ pub struct PublishedRange {
 
 impl ReplayFilter {
     /// Must be called for each event, in the order of the log.
-    pub(super) fn should_replay(&mut self, event: &ChangeEvent) -> bool {
+    pub(crate) fn should_replay(&mut self, event: &ChangeEvent) -> bool {
         match self {
             Self::Log(span) => span.should_replay(event),
             Self::Kept(rows) => event.receipt.as_ref().is_some_and(|receipt| rows.contains(receipt)),
