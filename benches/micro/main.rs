@@ -18,7 +18,8 @@ use tailpost_core::skip::SkipCounts;
 use tailpost_processors::{ProcessOutcome, ProcessorChain};
 use tailpost_relay::relay::window::{InFlightWindow, WindowLimits};
 use tailpost_sinks::kafka;
-use tailpost_sources::{mysql, postgres};
+use tailpost_source_mysql as mysql;
+use tailpost_source_postgres as postgres;
 
 /// Number of events in one iteration of the per-event benchmarks.
 const EVENTS: u64 = 1000;

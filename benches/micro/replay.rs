@@ -16,7 +16,8 @@ use tailpost_core::progress::{RecordOutcome, WatermarkProgress};
 use tailpost_processors::{ProcessOutcome, ProcessorChain};
 use tailpost_relay::relay::window::{InFlightWindow, WindowLimits};
 use tailpost_sinks::RECORD_OVERHEAD;
-use tailpost_sources::{mysql, postgres};
+use tailpost_source_mysql as mysql;
+use tailpost_source_postgres as postgres;
 
 const EVENTS: u64 = 10_000;
 

@@ -4,15 +4,16 @@ use std::process::ExitCode;
 
 use clap::Args;
 use serde_json::json;
+use tailpost_cleanup::{CleanupContext, ManualCleanup, ReplayedRowsError, ReplayedSink, UnsentRowCounts};
 use tailpost_config::{LoadedPipeline, Pipeline};
 use tailpost_core::position::Position;
 use tailpost_core::report::error_text::error_chain;
 use tailpost_core::report::plural::{agree, count_of};
+use tailpost_factories::sources;
 use tailpost_observe::logs::{self, LogFormat};
 use tailpost_readers::unpublished;
 use tailpost_relay::supervisor::new_pipeline_status;
-use tailpost_sources::cleanup::{CleanupContext, ManualCleanup, ReplayedRowsError, ReplayedSink, UnsentRowCounts};
-use tailpost_sources::{SourceError, database};
+use tailpost_source::SourceError;
 use tailpost_stores::checkpoints::{CheckpointError, read_saved_position};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
@@ -97,7 +98,7 @@ impl CleanupArguments {
     async fn run_cleanup(&self, file: &LoadedPipeline) -> Result<ExitCode, CleanupError> {
         let pipeline = &file.pipeline;
         let (context, keeping) =
-            database::cleanup_of(pipeline, self.pipeline.state_dir(), &new_pipeline_status(pipeline))
+            sources::cleanup_of(pipeline, self.pipeline.state_dir(), &new_pipeline_status(pipeline))
                 .ok_or(CleanupError::NoCleanup)?;
         let _keeping = AbortOnDropHandle::new(tokio::spawn(keeping));
         let checkpoint = self.read_checkpoint(pipeline).await?;

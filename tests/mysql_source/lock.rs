@@ -8,12 +8,12 @@ use tailpost_config as config;
 use tailpost_config::ProcessEnvironment;
 use tailpost_core::batch::LogBatch;
 use tailpost_core::status::SourceStatus;
-use tailpost_sources::contract::{AcceptedGapEnd, Source, StreamRequest};
-use tailpost_sources::mysql::MysqlSource;
-use tailpost_sources::{
+use tailpost_source::contract::{AcceptedGapEnd, Source, StreamRequest};
+use tailpost_source::{
     BatchSender, CheckpointRequest, CheckpointResponder, LogChannel, PipelineIdentity, RecoveryOverride, SourceError,
     SourceOptions, StartPositionSource, TableCoverageReport,
 };
+use tailpost_source_mysql::MysqlSource;
 use tokio::runtime::Runtime;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;

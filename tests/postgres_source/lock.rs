@@ -10,12 +10,12 @@ use tailpost_core::batch::LogBatch;
 use tailpost_core::event::Change;
 use tailpost_core::position::Position;
 use tailpost_core::status::SourceStatus;
-use tailpost_sources::contract::{AcceptedGapEnd, Source, StreamRequest};
-use tailpost_sources::postgres::PostgresSource;
-use tailpost_sources::{
+use tailpost_source::contract::{AcceptedGapEnd, Source, StreamRequest};
+use tailpost_source::{
     BatchSender, CheckpointRequest, CheckpointResponder, LogChannel, PipelineIdentity, RecoveryAction,
     RecoveryOverride, SourceError, SourceOptions, StartPositionSource, TableCoverageReport,
 };
+use tailpost_source_postgres::PostgresSource;
 use tokio::runtime::Runtime;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;

@@ -9,7 +9,7 @@ use std::str::FromStr;
 use tailpost_config::lowercase_alphanumerics;
 use tailpost_config::pipeline::FieldForm;
 use tailpost_processors::stored_header_values;
-use tailpost_sources::discovery::{FoundColumn, FoundTable, StoredType};
+use tailpost_source::discovery::{FoundColumn, FoundTable, StoredType};
 
 /// The answer for "no column" and "no layout".
 pub const NONE: &str = "none";

@@ -1,8 +1,9 @@
 //! Keeps a reader apart from the real pipeline: it gets its own name, and none of the pipeline's side effects.
 
 use tailpost_config::{CheckpointConfig, CommitPolicy, DeadLetterConfig, Pipeline, SchemaRegistration};
-use tailpost_sources::database::TemporaryReaderStart;
-use tailpost_sources::{PipelineIdentity, database};
+use tailpost_factories::sources;
+use tailpost_source::PipelineIdentity;
+use tailpost_source::contract::TemporaryReaderStart;
 
 /// An identity with a unique name, because the real pipeline may be running and holding its own lock.
 pub(crate) fn unique_reader_identity(pipeline: &Pipeline, command: &str) -> PipelineIdentity {
@@ -27,7 +28,7 @@ pub(crate) fn pipeline_without_side_effects(
         tenant: pipeline.tenant,
         labels: pipeline.labels,
         annotations: pipeline.annotations,
-        source: database::of(&pipeline.source).to_temporary_reader(command, start),
+        source: sources::of(&pipeline.source).to_temporary_reader(command, start),
         processors: pipeline.processors,
         sink: pipeline.sink,
         errors: pipeline.errors,

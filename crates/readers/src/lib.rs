@@ -13,4 +13,5 @@ pub mod replay;
 pub mod scan;
 pub mod schemas;
 pub mod tail;
+pub mod test_log;
 pub mod unpublished;

@@ -2,16 +2,16 @@
 
 use std::sync::{Arc, OnceLock};
 
+use tailpost_cleanup::KeptRowSet;
 use tailpost_config::pipeline::BrokenRuleAction;
 use tailpost_config::{ErrorPolicy, Pipeline, ProcessorConfig};
 use tailpost_core::position::{BackfillPosition, Position};
 use tailpost_processors::{DeadLetteredEvents, ProcessorChain, WantedEventIds};
-use tailpost_sources::TimeRange;
-use tailpost_sources::backfill_plan::BackfillPurpose;
-use tailpost_sources::cleanup::KeptRowSet;
-use tailpost_sources::database::TemporaryReaderStart;
-use tailpost_sources::replay::rows::RowReplay;
-use tailpost_sources::replay::{PublishHistory, PublishedRange, ReplayFilter, SharedReplayFindings};
+use tailpost_source::TimeRange;
+use tailpost_source::backfill_plan::BackfillPurpose;
+use tailpost_source::contract::TemporaryReaderStart;
+use tailpost_source::replay::rows::RowReplay;
+use tailpost_source::replay::{PublishHistory, PublishedRange, ReplayFilter, SharedReplayFindings};
 
 use super::direct_source::SourcePlan;
 use super::isolation::pipeline_without_side_effects;

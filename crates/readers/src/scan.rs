@@ -11,9 +11,11 @@ use tailpost_core::receipt::DeliveryReceipt;
 use tailpost_core::record::Record;
 use tailpost_core::record::encoded::RecordPart;
 use tailpost_core::skip::SkipReason;
+use tailpost_factories::sources;
+use tailpost_factories::sources::TemporaryPublication;
 use tailpost_processors::{EventProblem, ProcessError, ProcessorChain};
-use tailpost_sources::SourceError;
-use tailpost_sources::database::{self, TemporaryPublication, TemporaryReaderStart};
+use tailpost_source::SourceError;
+use tailpost_source::contract::TemporaryReaderStart;
 use tokio::time::timeout;
 
 use super::direct_source::{DirectSource, ReadUntil, SourcePlan};
@@ -125,7 +127,7 @@ impl EventScan {
     /// Follows the log from its present end. The caller must call [`Self::close`].
     pub async fn open_new_events(pipeline: &Pipeline) -> Result<Self, ScanError> {
         let mut reader = pipeline_without_side_effects(pipeline.clone(), COMMAND, &TemporaryReaderStart::LogEnd);
-        let publication = database::create_temporary_publication(&pipeline.source, &mut reader.source).await?;
+        let publication = sources::create_temporary_publication(&pipeline.source, &mut reader.source).await?;
         let source = DirectSource::start(&reader, COMMAND, SourcePlan::whole_log_from(None), ReadUntil::Dropped);
         Ok(Self {
             publication,

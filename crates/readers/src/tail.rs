@@ -7,12 +7,14 @@ use tailpost_config::{DeadLetterConfig, DeadLetterStorage, ErrorPolicy, Oversize
 use tailpost_core::acks::Acks;
 use tailpost_core::position::Position;
 use tailpost_core::status::PipelineStatus;
+use tailpost_factories::sources;
+use tailpost_factories::sources::SourceFactory;
 use tailpost_relay::supervisor::without_checkpoint::{NullCheckpointStore, run_without_checkpoint};
 use tailpost_relay::supervisor::{PartsFactory, PipelineError, SinkIndex, new_pipeline_status};
 use tailpost_sinks::{AnySink, SinkError, SinkFactory};
-use tailpost_sources::backfill_plan::BackfillPurpose;
-use tailpost_sources::database::{self, SourceFactory, TemporaryReaderStart};
-use tailpost_sources::{LogChannel, SourceError, SourceOptions};
+use tailpost_source::backfill_plan::BackfillPurpose;
+use tailpost_source::contract::TemporaryReaderStart;
+use tailpost_source::{LogChannel, SourceError, SourceOptions};
 use tailpost_stores::checkpoints::CheckpointError;
 use tokio_util::sync::CancellationToken;
 use tracing::Instrument;
@@ -32,7 +34,7 @@ pub async fn print_new_events(
     let span = tracing::info_span!("tail", name = pipeline.name);
     let configured = pipeline.source.clone();
     let mut pipeline = pipeline_without_side_effects(pipeline, "tail", &TemporaryReaderStart::LogEnd);
-    let creating = database::create_temporary_publication(&configured, &mut pipeline.source);
+    let creating = sources::create_temporary_publication(&configured, &mut pipeline.source);
     let Some(created) = stop.run_until_cancelled(creating.instrument(span.clone())).await else {
         return Ok(());
     };

@@ -3,8 +3,8 @@
 use tailpost_config::Pipeline;
 use tailpost_core::batch::LogBatch;
 use tailpost_core::position::Position;
-use tailpost_sources::SourceError;
-use tailpost_sources::database::TemporaryReaderStart;
+use tailpost_source::SourceError;
+use tailpost_source::contract::TemporaryReaderStart;
 
 use super::direct_source::{DirectSource, ReadUntil, SourcePlan};
 use super::isolation::pipeline_without_side_effects;

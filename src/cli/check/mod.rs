@@ -17,11 +17,12 @@ use tailpost_config as config;
 use tailpost_core::event::UnreadableReason;
 use tailpost_core::report::error_text::error_chain;
 use tailpost_core::report::finding::{Finding, FindingLevel};
+use tailpost_factories::sources;
 use tailpost_observe::logs;
 use tailpost_observe::logs::LogFormat;
 use tailpost_processors::ProcessorChain;
-use tailpost_sources::database::{self, FirstStart};
-use tailpost_sources::{PipelineIdentity, PositionOrMarks};
+use tailpost_source::contract::FirstStart;
+use tailpost_source::{PipelineIdentity, PositionOrMarks};
 use tailpost_stores::marks::EarlierRunSearch;
 use tailpost_stores::{audit, checkpoints, dead_letters, delivered, sequences, shared};
 use tokio::time::timeout;
@@ -156,7 +157,7 @@ async fn collect_findings(
         }
     };
     let first_start = (is_first_start != Some(false)).then_some(FirstStart { judge: &judge });
-    let mut findings = database::of(&pipeline.source)
+    let mut findings = sources::of(&pipeline.source)
         .check_setup(identity, first_start, beginning)
         .await;
     let has_failed = findings.iter().any(|finding| finding.verdict == FindingLevel::Bad);
@@ -164,8 +165,8 @@ async fn collect_findings(
     findings.extend(mismatch.map(|text| Finding::bad("processors", text)));
     let trial = Box::pin(SampleRowDryRun::run(pipeline, has_failed)).await;
     findings.extend(trial.findings);
-    database::check_rows(pipeline, beginning, &mut findings).await;
-    database::insert_db_user_into_advice(&pipeline.source, &mut findings).await;
+    sources::check_rows(pipeline, beginning, &mut findings).await;
+    sources::insert_db_user_into_advice(&pipeline.source, &mut findings).await;
     findings.extend(delivered::check_delivered_row_store(pipeline).await);
     if is_first_start == Some(true) && !has_failed && pipeline.source.has_start_position() {
         findings.extend(Box::pin(present_records::count_events_of_first_start(pipeline)).await);

@@ -2,6 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use tailpost_backfill::RowSampler;
+use tailpost_backfill::sample::{RowChoice, SampledRows, TableSample, WantedRows};
 use tailpost_clients::schema_registry::{RegistryError, SchemaRequest};
 use tailpost_config::pipeline::KeyRule;
 use tailpost_config::syntax::template::column_of_path;
@@ -12,11 +14,9 @@ use tailpost_core::report::error_text::error_chain;
 use tailpost_core::report::finding::Finding;
 use tailpost_core::report::plural::count_of;
 use tailpost_core::row::{ColumnKind, Table};
+use tailpost_factories::sources;
 use tailpost_processors::{ProcessError, ProcessorChain};
 use tailpost_readers::schemas::{ProcessedEvent, process_to_end};
-use tailpost_sources::backfill::RowSampler;
-use tailpost_sources::backfill::sample::{RowChoice, SampledRows, TableSample, WantedRows};
-use tailpost_sources::database;
 
 use super::schemas::ReadOnlySchemaFetcher;
 use super::shared_ids::{CountedOutbox, find_shared_ids};
@@ -68,7 +68,7 @@ impl SampleRowDryRun {
             trial.findings.push(Finding::good(SUBJECT, text));
             return trial;
         }
-        match database::open_row_sampler(source).await {
+        match sources::open_row_sampler(source).await {
             Ok(sampler) => trial.check_sampled_tables(pipeline, sampler).await,
             Err(_) if has_database_failed => {}
             Err(error) => trial

@@ -15,7 +15,7 @@ use tailpost_processors::{
     ProcessorChain, RestoredEvent, is_malformed_outbox_library_row, restore_for_replay, schema_fields_of_dead_letter,
 };
 use tailpost_readers::schemas::{ProcessedEvent, process_to_end};
-use tailpost_sources::layouts;
+use tailpost_source::layouts;
 use tailpost_stores::dead_letters::StoredDeadLetter;
 
 /// The command-line options that affect how the record is built.

@@ -11,6 +11,7 @@ use std::time::{Duration, SystemTime};
 use bytes::Bytes;
 use clap::Args;
 use serde_json::json;
+use tailpost_cleanup::{ReplayedRowsFile, ReplayedSink};
 use tailpost_config::syntax::quantity::{DURATION, parse_duration};
 use tailpost_config::{DispatchOutputConfig, Pipeline, SchemaRegistration, SinkConfig};
 use tailpost_core::dead_letter::dead_letter_headers;
@@ -23,7 +24,6 @@ use tailpost_readers::replay::newer_records::{
     MAY_ERASE_NEWER_RECORD, NewerRecordGuard, ReplayedTopics, warn_if_newer_records_may_be_erased,
 };
 use tailpost_sinks::read_back::NewerIf;
-use tailpost_sources::cleanup::{ReplayedRowsFile, ReplayedSink};
 use tailpost_stores::audit::{AuditEntry, AuditOutcome, DispatchLog};
 use tailpost_stores::dead_letters::access::OpenedDeadLetterStore;
 use tailpost_stores::dead_letters::given_up::uses_given_up_events_store;

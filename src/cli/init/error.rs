@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use tailpost_config::dsn::DsnError;
-use tailpost_sources::SourceError;
+use tailpost_source::SourceError;
 
 use crate::cli::shared::new_file::NewFileError;
 use crate::cli::{BAD_CONFIG, FAILURE};

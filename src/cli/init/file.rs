@@ -12,7 +12,7 @@ use tailpost_learn::placeholder::{format_placeholder, text_node_with_dollars_esc
 use tailpost_learn::records::{RecordSettings, UserChoices, learn_record_settings};
 use tailpost_learn::remarks::Remarks;
 use tailpost_learn::sample::PollerSample;
-use tailpost_sources::discovery::{DiscoveredSourceSettings, FirstStart, FoundTable, OutboxPlan};
+use tailpost_source::discovery::{DiscoveredSourceSettings, FirstStart, FoundTable, OutboxPlan};
 
 use super::InitArguments;
 use super::error::InitError;

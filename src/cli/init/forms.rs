@@ -6,7 +6,7 @@ use bytes::Bytes;
 use tailpost_config::pipeline::FieldForm;
 use tailpost_learn::field::{EventField, name_contains_any_part};
 use tailpost_processors::stored_header_values;
-use tailpost_sources::discovery::{FoundColumn, StoredType};
+use tailpost_source::discovery::{FoundColumn, StoredType};
 
 use super::dialogue::UserDialogue;
 use super::mapping::ColumnMapping;

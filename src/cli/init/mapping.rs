@@ -8,7 +8,7 @@ use tailpost_config::lowercase_alphanumerics;
 use tailpost_config::pipeline::FieldForm;
 use tailpost_learn::field::{ColumnChoice, EventField, matches_any_ignoring_affixes, name_contains_any_part};
 use tailpost_learn::remarks::quoted_list;
-use tailpost_sources::discovery::{FoundColumn, FoundTable, StoredType};
+use tailpost_source::discovery::{FoundColumn, FoundTable, StoredType};
 
 use super::NONE;
 use super::dialogue::UserDialogue;

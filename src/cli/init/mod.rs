@@ -35,12 +35,13 @@ use table_choice::TableChoice;
 use tailpost_config::dsn::DatabaseDsn;
 use tailpost_config::{ProcessEnvironment, SinkConfig, TableLayout};
 use tailpost_core::report::error_text::error_chain;
+use tailpost_factories::sources;
 use tailpost_learn::field::{ColumnChoice, NONE};
 use tailpost_learn::records::{warn_of_listed_topics, warn_of_refused_rows};
 use tailpost_learn::remarks::Remarks;
 use tailpost_readers::comparison::sent_records::read_newest_rows;
-use tailpost_sources::database::{self, DatabaseDiscovery};
-use tailpost_sources::discovery::{FoundTable, NewOutbox, OutboxPlan, ServerSetup};
+use tailpost_source::contract::DatabaseDiscovery;
+use tailpost_source::discovery::{FoundTable, NewOutbox, OutboxPlan, ServerSetup};
 use target::{SinkTarget, SinkType};
 use variable::SecretVariable;
 
@@ -130,7 +131,7 @@ async fn generate_pipeline_file_and_sql(arguments: &InitArguments) -> Result<Exi
     let target = SinkTarget::parse(&arguments.to)?
         .with_topic_and_exchange(arguments.topic.as_deref(), arguments.exchange.as_deref())?;
     let dsn = DatabaseDsn::parse(&arguments.dsn, &ProcessEnvironment).map_err(InitError::Dsn)?;
-    let mut database = database::discover(&dsn).await?;
+    let mut database = sources::discover(&dsn).await?;
     let mut dialogue = UserDialogue::interactive_if_terminal();
     let outbox = match find_outbox_table(arguments, &mut *database, &mut dialogue).await? {
         Some(table) => OutboxPlan::Table(table),

@@ -7,7 +7,7 @@ use tailpost_core::row::Table;
 use tailpost_learn::field::{ColumnChoice, EventField, matches_any_ignoring_affixes};
 use tailpost_learn::placeholder::{field_source_node, format_placeholder, text_node_with_dollars_escaped};
 use tailpost_learn::remarks::quoted_list;
-use tailpost_sources::discovery::{FoundColumn, FoundTable, OutboxPlan, StoredType};
+use tailpost_source::discovery::{FoundColumn, FoundTable, OutboxPlan, StoredType};
 
 use super::dialogue::UserDialogue;
 use super::error::InitError;
@@ -166,7 +166,7 @@ impl ProcessorPlan {
         dialogue.add_note(format!(
             "`layout: {}` publishes only {}. docs/migrate/libraries.md says how to switch the library's own delivery off.",
             layout.name(),
-            tailpost_sources::layouts::describe_rows_that_yield_messages(layout)
+            tailpost_source::layouts::describe_rows_that_yield_messages(layout)
         ));
     }
 

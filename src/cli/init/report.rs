@@ -6,7 +6,7 @@ use std::path::Path;
 
 use serde_json::{Value, json};
 use tailpost_core::report::shell::quote_for_shell;
-use tailpost_sources::discovery::{FirstStart, ServerSetup};
+use tailpost_source::discovery::{FirstStart, ServerSetup};
 
 use super::dialogue::{UserDialogue, blank_out_control_chars};
 use super::error::InitError;

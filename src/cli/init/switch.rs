@@ -5,9 +5,9 @@ use tailpost_learn::remarks::quoted_list;
 use tailpost_learn::waiting::{
     ConditionSearch, ConditionSyntax, SentMarks, describe_counts, describe_rows, find_creation_time,
 };
-use tailpost_sources::database::DatabaseDiscovery;
-use tailpost_sources::discovery::{DiscoveredSourceSettings, FirstStart, FoundColumn, FoundTable};
-use tailpost_sources::{SourceError, SqlDialect};
+use tailpost_source::contract::DatabaseDiscovery;
+use tailpost_source::discovery::{DiscoveredSourceSettings, FirstStart, FoundColumn, FoundTable};
+use tailpost_source::{SourceError, SqlDialect};
 
 use super::NONE;
 use super::dialogue::UserDialogue;

@@ -7,7 +7,7 @@ use tailpost_config::TableLayout;
 use tailpost_config::pipeline::column_names_match_loosely;
 use tailpost_learn::field::{EventField, name_contains_any_part};
 use tailpost_learn::remarks::quoted_list;
-use tailpost_sources::discovery::{FoundTable, StoredType};
+use tailpost_source::discovery::{FoundTable, StoredType};
 
 use super::dialogue::UserDialogue;
 use super::error::InitError;

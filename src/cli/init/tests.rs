@@ -3,7 +3,7 @@
 use tailpost_convert::yaml::YamlMapping;
 use tailpost_learn::field::EventField;
 use tailpost_learn::waiting::{ConditionSyntax, SentMarks};
-use tailpost_sources::discovery::{FoundColumn, FoundTable, RowGroup, StoredType};
+use tailpost_source::discovery::{FoundColumn, FoundTable, RowGroup, StoredType};
 
 use super::dialogue::UserDialogue;
 use super::forms::StoredForms;

@@ -10,7 +10,7 @@ use tailpost_config::syntax::route::compile_anchored;
 use tailpost_convert::yaml::{YamlMapping, YamlNode};
 use tailpost_learn::field::EventField;
 use tailpost_learn::placeholder::{format_placeholder, text_node_with_dollars_escaped};
-use tailpost_sources::discovery::{FoundColumn, StoredType};
+use tailpost_source::discovery::{FoundColumn, StoredType};
 
 use super::dialogue::UserDialogue;
 use super::mapping::ColumnMapping;

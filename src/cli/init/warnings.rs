@@ -9,7 +9,7 @@ use tailpost_core::time::future::{SampledTimes, TimeColumnType, columns_with_fut
 use tailpost_learn::field::{EventField, matches_any_ignoring_affixes, name_contains_any_part};
 use tailpost_learn::remarks::quoted_list;
 use tailpost_processors::stored_header_values;
-use tailpost_sources::discovery::{FirstStart, FoundColumn, FoundTable, ServerSetup, StoredType};
+use tailpost_source::discovery::{FirstStart, FoundColumn, FoundTable, ServerSetup, StoredType};
 
 use super::dialogue::UserDialogue;
 use super::file::PipelineFileDraft;

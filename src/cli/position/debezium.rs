@@ -13,7 +13,7 @@ use serde::Deserialize;
 use serde_json::Value;
 use tailpost_config::{GtidStart, MysqlStart};
 use tailpost_core::position::ClusterTime;
-use tailpost_sources::database::GivenPosition;
+use tailpost_source::contract::GivenPosition;
 use thiserror::Error;
 
 /// Why the input cannot be used as a Debezium offset.

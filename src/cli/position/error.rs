@@ -2,7 +2,7 @@
 
 use std::io;
 
-use tailpost_sources::database::GivenPositionError;
+use tailpost_source::contract::GivenPositionError;
 use tailpost_stores::checkpoints::{CheckpointError, DocumentError};
 
 #[derive(Debug, thiserror::Error)]

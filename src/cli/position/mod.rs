@@ -22,9 +22,9 @@ use set::PositionSetArguments;
 use tailpost_config::Pipeline;
 use tailpost_core::position::Position;
 use tailpost_core::report::error_text::error_chain;
+use tailpost_factories::sources;
 use tailpost_observe::logs;
 use tailpost_observe::logs::LogFormat;
-use tailpost_sources::database;
 use tailpost_stores::checkpoints::file::FileStore;
 use tailpost_stores::checkpoints::{CheckpointError, CheckpointLocation, Document};
 
@@ -272,7 +272,7 @@ async fn resolve_debezium_offset(pipeline: &Pipeline, text: &[u8], as_this: bool
         return Err(debezium::OffsetError::Postgres.into());
     }
     let start = debezium::parse_start_position(text, pipeline.source.id(), as_this)?;
-    Ok(database::of(&pipeline.source).resolve_position(start).await?)
+    Ok(sources::of(&pipeline.source).resolve_position(start).await?)
 }
 
 /// Reads the position from an exported checkpoint, and checks that it fits this pipeline.
@@ -288,7 +288,7 @@ fn parse_exported_position(
     if found != expected && !arguments.as_this {
         return Err(PositionError::Foreign { found, expected });
     }
-    database::of(&pipeline.source).require_own_position(&document.position)?;
+    sources::of(&pipeline.source).require_own_position(&document.position)?;
     Ok(document.position)
 }
 

@@ -5,7 +5,8 @@ use std::sync::Arc;
 use clap::Args;
 use tailpost_config::{GtidStart, MysqlStart};
 use tailpost_core::position::{BackfillPosition, ClusterTime, Horizons, Lsn, Position};
-use tailpost_sources::database::{self, GivenPosition};
+use tailpost_factories::sources;
+use tailpost_source::contract::GivenPosition;
 
 use super::checkpoint_store::{CheckpointChange, PipelineCheckpoint, SavedCheckpoint};
 use super::error::PositionError;
@@ -62,7 +63,7 @@ pub(super) async fn run(
     }
     // Ask the database first. Opening the store shuts out a running pipeline, which must not happen for a position that
     // the database refuses.
-    let position = database::of(&stored.pipeline.source)
+    let position = sources::of(&stored.pipeline.source)
         .resolve_position(arguments.place.to_given_position())
         .await?;
     let chosen = |saved: &SavedCheckpoint| Ok(carry_over_backfill_and_metadata(position.clone(), saved));
@@ -112,7 +113,7 @@ fn carry_over_backfill_and_metadata(position: Position, saved: &SavedCheckpoint)
     let SavedCheckpoint::Position(saved) = saved else {
         return position;
     };
-    let mut position = database::inherit_last_event_end_lsn(position, Some(saved));
+    let mut position = sources::inherit_last_event_end_lsn(position, Some(saved));
     *position.reader_identity_mut() = saved.reader_identity().cloned();
     if let Some(read_by) = position.reader_identity_mut().as_mut().map(Arc::make_mut) {
         read_by.history.is_set_by_hand = true;

@@ -3,7 +3,7 @@
 use serde_json::json;
 use tailpost_core::position::Position;
 use tailpost_core::report::plural::{agree, count_of};
-use tailpost_sources::database;
+use tailpost_factories::sources;
 use tailpost_stores::checkpoints::CheckpointLocation;
 
 use super::checkpoint_store::PipelineCheckpoint;
@@ -58,7 +58,7 @@ fn format_text(stored: &PipelineCheckpoint<'_>, position: Option<&Position>) -> 
     }
     match position {
         None => lines.push(("position", "none is saved".to_owned())),
-        Some(position) => lines.extend(database::position_display_fields(position)),
+        Some(position) => lines.extend(sources::position_display_fields(position)),
     }
     if let Some(read_by) = position.and_then(Position::reader_identity) {
         lines.extend(read_by.file.slot.as_ref().map(|slot| ("read from", slot.to_string())));

@@ -9,7 +9,7 @@ use tailpost_core::status::{PipelineStatus, PlannedGiveUp, State};
 use tailpost_observe::give_up::{GiveUp, GivenUp};
 use tailpost_relay::supervisor;
 use tailpost_relay::supervisor::RunOptions;
-use tailpost_sources::{ReadAhead, RecoveryOverride};
+use tailpost_source::{ReadAhead, RecoveryOverride};
 use tailpost_stores::checkpoints::{CheckpointError, read_saved_position};
 use tailpost_stores::dead_letters::given_up::with_given_up_events_store;
 use tailpost_stores::leftovers::has_pipeline_used_state_folder;

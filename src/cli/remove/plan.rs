@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use jiff::Timestamp;
+use tailpost_cleanup::KeptRowSet;
 use tailpost_clients::kafka::group::leftovers::ControlTopic;
 use tailpost_config as config;
 use tailpost_config::environment::OptionalSecrets;
@@ -18,11 +19,11 @@ use tailpost_core::report::diagnosis::Diagnosis;
 use tailpost_core::report::error_text::error_chain;
 use tailpost_core::report::leftover::{Leftover, LeftoverKind, ReasonToKeep};
 use tailpost_core::report::shell::pipeline_arguments;
+use tailpost_factories::sources;
 use tailpost_readers::unpublished::read_batches_to_log_end;
 use tailpost_relay::supervisor::new_pipeline_status;
-use tailpost_sources::cleanup::KeptRowSet;
-use tailpost_sources::database::{self, DatabaseRemovalStep, NeighbourPipeline, OwnershipEvidence};
-use tailpost_sources::{PipelineIdentity, SourceError};
+use tailpost_source::contract::{DatabaseRemovalStep, NeighbourPipeline, OwnershipEvidence};
+use tailpost_source::{PipelineIdentity, SourceError};
 use tailpost_stores::checkpoints::{CheckpointError, read_saved_position};
 use tailpost_stores::dead_letters::DeadLetterCounter;
 use tailpost_stores::dead_letters::access::delete_all_dead_letters;
@@ -203,7 +204,7 @@ impl<'a> RemovalPlan<'a> {
             marks: &marks.found,
             neighbours: &load_pipelines_in_same_folder(self.file),
         };
-        let mut database = database::of(&pipeline.source).find_objects_to_remove(evidence).await?;
+        let mut database = sources::of(&pipeline.source).find_objects_to_remove(evidence).await?;
         if let Some(doubt) = database.doubt.take() {
             self.obstacles
                 .push(RemovalObstacle::could_not_check("events wait", doubt));
@@ -212,7 +213,7 @@ impl<'a> RemovalPlan<'a> {
         {
             let waiting = Box::pin(self.find_undelivered_events(saved)).await;
             // The pipeline may have started while the log was read, or a new table may have appeared.
-            database = database::of(&pipeline.source).find_objects_to_remove(evidence).await?;
+            database = sources::of(&pipeline.source).find_objects_to_remove(evidence).await?;
             let doubt = database
                 .doubt
                 .map(|doubt| RemovalObstacle::could_not_check("events wait", doubt));
@@ -290,7 +291,7 @@ impl<'a> RemovalPlan<'a> {
         // Only the log has messages and deleted rows, and only the tables have the rows that the log lacks.
         let source = &self.file.pipeline.source;
         let mut commands = format!("`{verify} --since TIME`");
-        if database::of(source).keeps_log_before_checkpoint() && source.selects_outbox_tables() {
+        if sources::of(source).keeps_log_before_checkpoint() && source.selects_outbox_tables() {
             commands += ", and again with `--from rows`";
         }
         (has_gap && self.can_replay_past_events()).then_some(RemovalObstacle::EarlierGap { commands })
@@ -299,7 +300,7 @@ impl<'a> RemovalPlan<'a> {
     /// A replay needs the checkpoint, so the removal ends this chance.
     fn can_replay_past_events(&self) -> bool {
         let source = &self.file.pipeline.source;
-        database::of(source).keeps_log_before_checkpoint() || source.selects_outbox_tables()
+        sources::of(source).keeps_log_before_checkpoint() || source.selects_outbox_tables()
     }
 
     /// No state tells what an optional or quorum sink has missed.
@@ -321,8 +322,7 @@ impl<'a> RemovalPlan<'a> {
     async fn find_rows_kept_by_cleanup(&self, saved: &Position) -> Option<RemovalObstacle> {
         let pipeline = &self.file.pipeline;
         let chosen = &self.arguments.pipeline;
-        let (mut context, keeping) =
-            database::cleanup_of(pipeline, chosen.state_dir(), &new_pipeline_status(pipeline))?;
+        let (mut context, keeping) = sources::cleanup_of(pipeline, chosen.state_dir(), &new_pipeline_status(pipeline))?;
         let _keeping = AbortOnDropHandle::new(tokio::spawn(keeping));
         let unknown = |cause| RemovalObstacle::could_not_check("the clean-up keeps unsent rows", cause);
         let rows = match KeptRowSet::read(context.clone()).await {

@@ -4,11 +4,11 @@ use std::collections::HashSet;
 use std::path::Path;
 use std::sync::Arc;
 
+use tailpost_cleanup::{CleanupContext, KeptRowSet, ReplayedRowsError, ReplayedRowsFile, ReplayedSink};
 use tailpost_config::Pipeline;
 use tailpost_readers::comparison::kept_rows::{TargetLook, find_kept_rows_in_target};
 use tailpost_readers::past_events::PastEventSelection;
-use tailpost_sources::cleanup::{CleanupContext, KeptRowSet, ReplayedRowsError, ReplayedRowsFile, ReplayedSink};
-use tailpost_sources::replay::SharedReplayFindings;
+use tailpost_source::replay::SharedReplayFindings;
 use tailpost_stores::delivered::{DeliveryNote, DeliveryNotes};
 
 use super::ReplayError;

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use clap::Args;
 use evidence::ReplayEvidence;
+use tailpost_cleanup::{CleanupContext, KeptRowSet, ReplayedRowsError};
 use tailpost_config::syntax::url::{PORT_AS_HOST, host_is_port_number};
 use tailpost_config::{LoadedPipeline, Pipeline, SinkConfig};
 use tailpost_core::position::Position;
@@ -17,6 +18,7 @@ use tailpost_core::report::error_text::error_chain;
 use tailpost_core::report::plural::{agree, count_of};
 use tailpost_core::skip::SkipReason;
 use tailpost_core::status::Totals;
+use tailpost_factories::sources;
 use tailpost_observe::logs::{self, LogFormat};
 use tailpost_processors::DeadLetteredEvents;
 use tailpost_readers::comparison::kept_rows::TargetLook;
@@ -26,9 +28,8 @@ use tailpost_readers::replay::newer_records::NewerRecordGuard;
 use tailpost_readers::replay::{ReplayProgress, ReplayRequest, replay};
 use tailpost_relay::supervisor::{PipelineError, new_pipeline_status};
 use tailpost_sinks::read_back::NewerIf;
-use tailpost_sources::cleanup::{CleanupContext, KeptRowSet, ReplayedRowsError};
-use tailpost_sources::replay::PublishHistory;
-use tailpost_sources::{SourceError, database};
+use tailpost_source::SourceError;
+use tailpost_source::replay::PublishHistory;
 use tailpost_stores::checkpoints::{CheckpointError, read_saved_position};
 use tailpost_stores::dead_letters::access::DeadLetterAccessError;
 use tokio::time::{Instant, sleep};
@@ -314,7 +315,7 @@ impl ReplayArguments {
 
     /// Reads the checkpoint. It follows the delivery by a moment, so this waits a little for it to reach the present.
     async fn wait_for_checkpoint_to_catch_up(&self, pipeline: &Pipeline) -> Result<Position, ReplayError> {
-        let end = database::of(&pipeline.source).query_log_end().await?;
+        let end = sources::of(&pipeline.source).query_log_end().await?;
         let deadline = Instant::now() + CHECKPOINT_PATIENCE;
         loop {
             let saved = read_saved_position(pipeline, self.pipeline.state_dir()).await?;
@@ -363,7 +364,7 @@ impl ReplayArguments {
         &self,
         pipeline: &Pipeline,
     ) -> Result<Option<(Arc<KeptRowSet>, CleanupContext)>, ReplayError> {
-        let context = database::cleanup_of(pipeline, self.pipeline.state_dir(), &new_pipeline_status(pipeline));
+        let context = sources::cleanup_of(pipeline, self.pipeline.state_dir(), &new_pipeline_status(pipeline));
         let Some((context, keeping)) = context.filter(|_| self.kept) else {
             return Ok(None);
         };

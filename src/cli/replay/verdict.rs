@@ -9,7 +9,7 @@ use tailpost_core::report::plural::{agree, count_of};
 use tailpost_core::status::Totals;
 use tailpost_processors::DeadLetteredEvents;
 use tailpost_readers::replay::newer_records::{MAY_ERASE_NEWER_RECORD, NewerRecordGuard};
-use tailpost_sources::TimeRange;
+use tailpost_source::TimeRange;
 
 use crate::cli::shared::coverage_gaps::{CoverageReport, RangeCoverageGaps};
 use crate::cli::shared::output::print_and_report_write_error;

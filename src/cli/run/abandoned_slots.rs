@@ -8,8 +8,8 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use tailpost_config::SourceConfig;
+use tailpost_factories::sources::slot_of;
 use tailpost_observe::pipeline_registry::{AbandonedSlot, PipelineRegistry};
-use tailpost_sources::database::slot_of;
 use tailpost_stores::checkpoints::Document;
 use tailpost_stores::leftovers::read_checkpoint_copies;
 use tailpost_stores::marks::{OneLineStateFile, PipelinePresence, StateFileKind};

@@ -26,7 +26,7 @@ use tailpost_observe::metrics::MetricPrefix;
 use tailpost_observe::ready::{MaxDeadLetters, MaxLag, ReadinessLimits};
 use tailpost_observe::{http, logs};
 use tailpost_relay::supervisor::RunOptions;
-use tailpost_sources::{GivenFlag, ReadAhead};
+use tailpost_source::{GivenFlag, ReadAhead};
 use tokio_util::sync::CancellationToken;
 
 use super::shared::group_options::{self, GroupArguments};

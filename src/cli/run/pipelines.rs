@@ -14,7 +14,7 @@ use tailpost_observe::ready::MaxDeadLetters;
 use tailpost_readers::dev::{announce_dev_mode, run_dev_pipeline};
 use tailpost_relay::supervisor;
 use tailpost_relay::supervisor::{PipelineError, RunOptions};
-use tailpost_sources::RecoveryOverride;
+use tailpost_source::RecoveryOverride;
 use tailpost_stores::marks::PipelinePresence;
 use tokio::sync::{mpsc, watch};
 use tokio::task::{self, JoinError, JoinSet};

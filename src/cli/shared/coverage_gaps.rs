@@ -5,8 +5,8 @@ use std::sync::Arc;
 use jiff::Timestamp;
 use tailpost_core::report::plural::{agree, count_of};
 use tailpost_processors::{SharedEventId, WantedEventIds};
-use tailpost_sources::TimeRange;
-use tailpost_sources::replay::SharedReplayFindings;
+use tailpost_source::TimeRange;
+use tailpost_source::replay::SharedReplayFindings;
 
 const MOST_NAMED_IDS: usize = 10;
 

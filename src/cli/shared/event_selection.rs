@@ -6,18 +6,20 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use clap::{Args, ValueEnum};
 use jiff::{RoundMode, Timestamp, TimestampRound, Unit};
+use tailpost_cleanup::KeptRowSet;
 use tailpost_config::Pipeline;
 use tailpost_config::syntax::quantity::format_duration;
 use tailpost_core::position::{FirstRun, Position, RetentionWindow};
 use tailpost_core::report::shell::quote_for_shell;
 use tailpost_core::scope::Scope;
+use tailpost_factories::sources;
+use tailpost_factories::sources::Slot;
 use tailpost_processors::WantedEventIds;
 use tailpost_readers::id_list::{listed_ids, read_id_list};
 use tailpost_readers::past_events::{PastEventSelection, ReplayOrigin};
-use tailpost_sources::cleanup::KeptRowSet;
-use tailpost_sources::database::{self, ReplayableLog, Slot};
-use tailpost_sources::replay::PublishHistory;
-use tailpost_sources::{SourceError, TimeRange};
+use tailpost_source::contract::ReplayableLog;
+use tailpost_source::replay::PublishHistory;
+use tailpost_source::{SourceError, TimeRange};
 use tokio::time::sleep;
 
 use super::coverage_gaps::RangeCoverageGaps;
@@ -179,7 +181,7 @@ impl EventSelection {
         pipeline: &Pipeline,
         wants_kept_rows: bool,
     ) -> Result<ReplayFrom, String> {
-        let has_log = database::of(&pipeline.source).keeps_log_before_checkpoint();
+        let has_log = sources::of(&pipeline.source).keeps_log_before_checkpoint();
         let needs_rows =
             self.time_column.is_some() || !self.order_by.is_empty() || self.no_rows_deleted || wants_kept_rows;
         let place = self.from.unwrap_or(if has_log && !needs_rows {
@@ -251,7 +253,7 @@ impl EventSelection {
         } else if kept.is_none() && (past.run.started_us == 0 || past.run.has_reached_tracked_outbox_limit()) {
             gaps.print_note(format!("only the rows that the tables still have are {done}"));
         }
-        if database::slot_of(source).is_some_and(Slot::selects_log_messages) || source.selects_non_outbox_tables() {
+        if sources::slot_of(source).is_some_and(Slot::selects_log_messages) || source.selects_non_outbox_tables() {
             let text = format!("only the rows of outbox tables are {done}, and no messages or other changes");
             if self.from.is_some() || kept.is_some() {
                 gaps.print_note(text);
@@ -314,7 +316,7 @@ impl EventSelection {
             start,
             begins_us,
             cause,
-        } = database::of(&pipeline.source)
+        } = sources::of(&pipeline.source)
             .find_replayable_log(since, published, &past.run)
             .await?;
         let remedy = if pipeline.source.selects_outbox_tables() {

@@ -16,7 +16,7 @@ use tailpost_clients::schema_registry::{RegistryFolder, RegistryFolderError};
 use tailpost_config::ConfigError;
 use tailpost_config::test_file::{TestCase, TestFile, list_test_files};
 use tailpost_core::report::error_text::error_chain;
-use tailpost_sources::test_log::TestLog;
+use tailpost_readers::test_log::TestLog;
 
 use super::shared::output::{print_and_report_write_error, print_json};
 use super::shared::pipeline_choice::{StateFolderArgument, narrow_pipeline_to_sink, resolve_pipeline_path};

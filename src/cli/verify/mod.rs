@@ -17,7 +17,7 @@ use tailpost_core::report::error_text::error_chain;
 use tailpost_observe::logs::{self, LogFormat};
 use tailpost_readers::comparison::{MOST_TOPICS, describe_temporary_file_error};
 use tailpost_readers::scan::ScanError;
-use tailpost_sources::SourceError;
+use tailpost_source::SourceError;
 use tailpost_stores::checkpoints::CheckpointError;
 use tailpost_stores::dead_letters::access::DeadLetterAccessError;
 

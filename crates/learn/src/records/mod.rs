@@ -23,7 +23,7 @@ use tailpost_core::event::ChangeEvent;
 use tailpost_core::report::plural::count_of;
 use tailpost_readers::comparison::record_difference::RecordPart;
 use tailpost_readers::comparison::sent_records::build_record;
-use tailpost_sources::discovery::FoundTable;
+use tailpost_source::discovery::FoundTable;
 pub use topics::warn_of_listed_topics;
 use trial::Trial;
 

@@ -6,7 +6,7 @@ use tailpost_config::pipeline::{FieldForm, KeyHash};
 use tailpost_config::{Pipeline, ProcessorConfig};
 use tailpost_core::record::Record;
 use tailpost_readers::comparison::sent_records::build_record;
-use tailpost_sources::discovery::FoundTable;
+use tailpost_source::discovery::FoundTable;
 
 use super::proposals::{Examples, header_in, list_header_names};
 use crate::field::EventField;

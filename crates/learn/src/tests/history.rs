@@ -11,7 +11,7 @@ use tailpost_config as config;
 use tailpost_config::Pipeline;
 use tailpost_convert::yaml::YamlNode;
 use tailpost_sinks::read_back::TopicSample;
-use tailpost_sources::discovery::RowGroup;
+use tailpost_source::discovery::RowGroup;
 
 use super::poller::{AfterSending, Event, PARTITIONS, Poller, pick};
 use crate::records::{RecordSettings, UserChoices, learn_record_settings};

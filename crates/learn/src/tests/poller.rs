@@ -13,7 +13,7 @@ use tailpost_core::event::{Change, ChangeEvent, Operation, RowChange, SelectedAs
 use tailpost_core::position::{BackfilledRow, DatabaseKind, EventPosition, RowIdentity};
 use tailpost_core::record::{Header, Record};
 use tailpost_core::row::{CellValue, Column, ColumnKind, Row, Table};
-use tailpost_sources::discovery::{FoundColumn, FoundTable, StoredType};
+use tailpost_source::discovery::{FoundColumn, FoundTable, StoredType};
 
 pub(super) const PARTITIONS: usize = 6;
 const COLUMNS: [(&str, ColumnKind, StoredType); 11] = [

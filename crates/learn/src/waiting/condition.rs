@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 use tailpost_config::BackfillConfig;
-use tailpost_sources::discovery::{FoundColumn, StoredType};
+use tailpost_source::discovery::{FoundColumn, StoredType};
 
 /// Each condition is also true of a row without a value.
 #[derive(Clone, Copy)]

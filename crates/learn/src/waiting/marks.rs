@@ -8,7 +8,7 @@ use std::collections::HashSet;
 use jiff::{SignedDuration, Timestamp};
 use tailpost_config::{BackfillConfig, lowercase_alphanumerics};
 use tailpost_core::time::time_format::TimeFormat;
-use tailpost_sources::discovery::{FoundColumn, FoundTable, RowGroup, StoredType};
+use tailpost_source::discovery::{FoundColumn, FoundTable, RowGroup, StoredType};
 
 use super::condition::ConditionSyntax;
 use super::status::{StatusValues, is_plain, is_unfinished, means_waiting};

@@ -12,7 +12,7 @@ pub(crate) use marks::may_be_bookkeeping;
 pub use marks::{SentMarks, WaitingRows, find_creation_time};
 use status::{StatusValues, is_plain, means_failed, means_given_up, means_waiting};
 use tailpost_config::BackfillConfig;
-use tailpost_sources::discovery::RowGroup;
+use tailpost_source::discovery::RowGroup;
 use verdict::ConditionVerdict;
 pub use verdict::Selection;
 

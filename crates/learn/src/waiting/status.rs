@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use tailpost_sources::discovery::{FoundColumn, RowGroup};
+use tailpost_source::discovery::{FoundColumn, RowGroup};
 
 use super::condition::ConditionSyntax;
 use super::marks::{SENT, WaitingRows};

@@ -8,7 +8,7 @@ use tailpost_clients::backoff::Backoff;
 use tailpost_config::BackoffConfig;
 use tailpost_core::report::error_text::error_chain;
 use tailpost_core::status::{PipelinePart, PipelineStatus, RequiredAccess, State};
-use tailpost_sources::{LogChannel, RecoveryAction, RecoveryOverride, SourceError, SourceOptions};
+use tailpost_source::{LogChannel, RecoveryAction, RecoveryOverride, SourceError, SourceOptions};
 use tokio::time::{Instant, sleep};
 
 use super::parts::PartsFactory;
@@ -163,9 +163,9 @@ mod tests {
     use tailpost_core::status::SourceStatus;
     use tailpost_sinks::SinkError;
     use tailpost_sinks::kafka::KafkaSink;
-    use tailpost_sources::mysql::MysqlError;
-    use tailpost_sources::postgres::PostgresError;
-    use tailpost_sources::{BatchSender, CheckpointRequest, StartPositionSource};
+    use tailpost_source::{BatchSender, CheckpointRequest, StartPositionSource};
+    use tailpost_source_mysql::MysqlError;
+    use tailpost_source_postgres::PostgresError;
     use tailpost_stores::checkpoints::CheckpointError;
     use tailpost_stores::checkpoints::file::FileStore;
     use tokio::sync::{mpsc, watch};

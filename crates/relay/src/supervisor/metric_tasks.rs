@@ -12,7 +12,7 @@ use tailpost_config::{Pipeline, SourceConfig};
 use tailpost_core::report::error_text::error_chain;
 use tailpost_core::report::shell::pipeline_arguments;
 use tailpost_core::status::{DeadLetterCounts, PipelineStatus, State};
-use tailpost_sources::database;
+use tailpost_factories::sources;
 use tailpost_stores::dead_letters::DeadLetterCounter;
 use tokio::sync::watch;
 use tokio::task::{JoinSet, spawn_blocking};
@@ -102,7 +102,7 @@ async fn count_dead_letters(mut stores: Vec<DeadLetterCounter>, mut counter: Met
 async fn measure_outbox_tables(source: SourceConfig, mut counter: MetricTaskState) {
     let is_remote = true;
     while counter.wait_for_scrape(is_remote).await {
-        let measured = database::of(&source).fetch_outbox_sizes().await;
+        let measured = sources::of(&source).fetch_outbox_sizes().await;
         let sizes = counter.ok_or_log_once("outbox rows", measured);
         counter.status.set_outbox_sizes(sizes.unwrap_or_default());
         sleep(REMOTE_PACE).await;

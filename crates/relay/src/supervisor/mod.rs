@@ -42,7 +42,7 @@ use tailpost_clients::backoff::Backoff;
 use tailpost_config::{OnFenced, Pipeline};
 use tailpost_core::report::error_text::error_chain;
 use tailpost_core::status::{PipelineStatus, RequiredAccess, SourceStatus, State};
-use tailpost_sources::{GivenFlag, ReadAhead, RecoveryOverride};
+use tailpost_source::{GivenFlag, ReadAhead, RecoveryOverride};
 use tailpost_stores::audit::AuditHandle;
 use tailpost_stores::checkpoints::CheckpointStore;
 use tailpost_stores::dead_letters::notifier::WebhookNotifier;

@@ -3,12 +3,13 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use tailpost_cleanup::{OutboxCleaner, prepare_delete_unpublished};
 use tailpost_config::Pipeline;
 use tailpost_core::report::shell::pipeline_arguments;
 use tailpost_core::status::PipelineStatus;
-use tailpost_sources::cleanup::{OutboxCleaner, prepare_delete_unpublished};
-use tailpost_sources::database::{self, ReplaySlot};
-use tailpost_sources::ownership::DeleteUnpublishedTrigger;
+use tailpost_factories::sources;
+use tailpost_factories::sources::ReplaySlot;
+use tailpost_source::ownership::DeleteUnpublishedTrigger;
 use tailpost_stores::delivered::DeliveryNotes;
 use tailpost_stores::marks::SchemaIdNote;
 use tailpost_stores::shared;
@@ -51,7 +52,7 @@ impl MaintenanceTasks {
                 .endless
                 .spawn(note.compare_and_save_periodically().in_current_span());
         }
-        if let Some((context, keeping)) = database::cleanup_of(pipeline, &options.state_dir, status) {
+        if let Some((context, keeping)) = sources::cleanup_of(pipeline, &options.state_dir, status) {
             maintenance.keeping_notes.spawn(keeping.in_current_span());
             let (give_up, giving_up) = prepare_delete_unpublished(context.clone());
             maintenance.giving_up.spawn(giving_up.in_current_span());
@@ -63,7 +64,7 @@ impl MaintenanceTasks {
                     .spawn(OutboxCleaner::new(context, arguments).run().in_current_span());
             }
         }
-        if let Some(slot) = database::slot_of(&pipeline.source).and_then(|slot| slot.replay_slot(status)) {
+        if let Some(slot) = sources::slot_of(&pipeline.source).and_then(|slot| slot.replay_slot(status)) {
             if options.once {
                 maintenance.replay_slot = Some(slot);
             } else {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use tailpost_config::Pipeline;
 use tailpost_core::position::Position;
 use tailpost_core::status::PipelineStatus;
-use tailpost_sources::RecoveryOverride;
+use tailpost_source::RecoveryOverride;
 use tailpost_stores::audit::AuditHandle;
 use tailpost_stores::checkpoints::{CheckpointError, CheckpointStore};
 use tokio_util::sync::CancellationToken;

@@ -12,6 +12,7 @@ use report::{PastEventsReport, choose_verdict};
 use tailpost_config::{ErrorPolicy, LoadedPipeline, Pipeline};
 use tailpost_core::position::Position;
 use tailpost_core::row::NameCase;
+use tailpost_factories::sources;
 use tailpost_readers::comparison::MOST_TOPICS;
 use tailpost_readers::comparison::dead_letters::DeadLetterIndex;
 use tailpost_readers::comparison::fate::EventFate;
@@ -19,9 +20,9 @@ use tailpost_readers::comparison::past::PastEventsComparison;
 use tailpost_readers::comparison::tally::FateTally;
 use tailpost_readers::past_events::{PastEventSelection, ReplayOrigin};
 use tailpost_readers::scan::{EventScan, ScanOutcome};
-use tailpost_sources::TimeRange;
-use tailpost_sources::database::{self, TemporaryReaderStart};
-use tailpost_sources::replay::PublishHistory;
+use tailpost_source::TimeRange;
+use tailpost_source::contract::TemporaryReaderStart;
+use tailpost_source::replay::PublishHistory;
 use tailpost_stores::checkpoints::read_saved_position;
 
 use super::{VerifyArguments, VerifyError, VerifyVerdict, print_json, print_lines};
@@ -146,7 +147,7 @@ async fn select_events_to_verify(
     let needs_log = selection
         .from
         .map_or(!source.selects_outbox_tables(), |from| from == ReplayFrom::Log);
-    let has_past = !needs_log || database::of(source).keeps_log_before_checkpoint();
+    let has_past = !needs_log || sources::of(source).keeps_log_before_checkpoint();
     let place = has_past
         .then(|| selection.choose_replay_from_log_or_rows(pipeline, false))
         .transpose()
@@ -215,7 +216,7 @@ async fn gather_facts_about_source(
     let deselected = read_by.file.selected.difference(&source.selection_patterns());
     facts.deselected = (!deselected.is_empty()).then(|| deselected.to_string());
     facts.capture_changed = read_by.history.publication_changed_us.map(time);
-    if let Some(slot) = database::slot_of(source) {
+    if let Some(slot) = sources::slot_of(source) {
         facts.former_outboxes = slot.list_former_outboxes(read_by).await?;
         if facts.relies_on_capture() && slot.has_publication_changed(read_by).await? {
             facts.capture_changed = Some(Timestamp::now());

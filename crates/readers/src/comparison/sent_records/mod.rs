@@ -8,12 +8,12 @@ use std::sync::Arc;
 
 pub use pairing::{RecordPair, pair_rows_with_records};
 pub use placement::KeyPlacement;
+use tailpost_backfill::sample::{SampledRows, WantedRows};
 use tailpost_config::{Pipeline, ProcessorConfig};
 use tailpost_core::event::{ChangeEvent, SelectedAs};
 use tailpost_core::record::Record;
+use tailpost_factories::sources;
 use tailpost_processors::{ProcessError, ProcessOutcome, ProcessorChain};
-use tailpost_sources::backfill::sample::{SampledRows, WantedRows};
-use tailpost_sources::database;
 
 pub const MOST_ROWS: usize = 1_000;
 pub const MOST_ROW_BYTES: usize = 8 << 20;
@@ -41,7 +41,7 @@ pub async fn select_newest_rows(pipeline: &Pipeline, condition: Option<&str>) ->
 }
 
 async fn select_rows(pipeline: &Pipeline, condition: Option<&str>, most: usize) -> Option<SampledRows> {
-    let mut sampler = database::open_row_sampler(&pipeline.source).await.ok()?;
+    let mut sampler = sources::open_row_sampler(&pipeline.source).await.ok()?;
     let sample = sampler
         .sample_next_table(WantedRows {
             most,

@@ -11,7 +11,7 @@ use tailpost_core::delivery::DeliveryErrorKind;
 use tailpost_core::report::error_text::error_chain;
 use tailpost_core::status::PipelineStatus;
 use tailpost_sinks::SinkError;
-use tailpost_sources::RecoveryOverride;
+use tailpost_source::RecoveryOverride;
 use tailpost_stores::audit::AuditHandle;
 use tokio::runtime::{Builder, Runtime};
 use tokio::task::JoinHandle;

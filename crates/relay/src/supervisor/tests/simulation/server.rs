@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use tailpost_clients::postgres::PostgresClientError;
 use tailpost_core::position::{Lsn, Position};
-use tailpost_sources::postgres::PostgresError;
+use tailpost_source_postgres::PostgresError;
 use tokio::sync::Notify;
 
 use super::world::{Event, ProcessId, World};

@@ -1,0 +1,228 @@
+//! Fills a gap in the log from the outbox's rows.
+//!
+//! A connection first halts at the gap as without a refill. If a refill is decided, a second connection goes on with the
+//! log, and a backfill first sends the rows that may be missing.
+//!
+//! Nothing is saved before that second connection. If the process dies after it has made a new slot, that slot is ahead of
+//! the checkpoint, which is a gap again.
+
+pub mod bounds;
+mod decision;
+pub mod doubts;
+pub(crate) mod preflight;
+pub mod survey;
+
+use decision::{GapFacts, RefillDecision};
+use survey::{PipelinePast, RefillSurvey};
+use tailpost_config::Pipeline;
+use tailpost_core::position::{HighestKeys, Horizon, Position, RecoveryFlag, RowsBeforeGap};
+use tailpost_core::report::diagnosis::Diagnosis;
+use tailpost_core::report::error_text::error_chain;
+use tailpost_core::report::plural::count_of;
+use tailpost_source::error::{GapKind, WayKind};
+use tailpost_source::{PipelineIdentity, RecoveryAction, SourceError, TableError};
+
+use crate::Rows;
+
+/// A halt names no more doubts than this.
+const MOST_NAMED_DOUBTS: usize = 5;
+
+/// What follows when a connection has ended with an error.
+pub enum GapResponse {
+    Refill(Box<DecidedRefill>),
+    Fail(SourceError),
+}
+
+/// Says whether a halt follows `--refill` or an earlier refill. That decides whether a refill may begin now.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum BeforeHalt {
+    #[default]
+    Nothing,
+    /// The start was given `--refill`.
+    Flag,
+    /// A refill has just run, and the source has halted before it could go on with the log.
+    Refill,
+    /// An operator's refill has just run from the oldest log, in case that log has events of deleted rows. If the server has
+    /// dropped that log meanwhile, one more refill may begin without a new flag.
+    CautiousRefill,
+}
+
+/// A refill that the next connection begins.
+#[derive(Debug)]
+pub struct DecidedRefill {
+    pub(crate) before: RowsBeforeGap,
+    /// The horizon and the keys with which the log goes on.
+    pub(crate) next: (Option<Horizon>, HighestKeys),
+    /// See [`RecoveryOverride::Refill`](tailpost_source::RecoveryOverride::Refill).
+    pub reads_rest_of_log: bool,
+    /// [`respond_to_halt`] gets this value if the source halts again before it goes on with the log.
+    pub before_next_halt: BeforeHalt,
+    /// The checkpoint, if the decision holds only as long as no key has two rows.
+    checkpoint_for_second_look: Option<Position>,
+}
+
+impl DecidedRefill {
+    /// The application has gone on writing between the decision and the log's new position.
+    pub async fn confirm_after_stream_start(&self, rows: &dyn Rows, pipeline: &Pipeline) -> Result<(), SourceError> {
+        let past = PipelinePast {
+            rows,
+            pipeline,
+            saved: self.checkpoint_for_second_look.as_ref(),
+            gap_kind: Some(GapKind::LostLog),
+        };
+        if past.saved.is_some() && !past.survey_gap().await?.doubts(past).is_empty() {
+            return Err(TableError::RefillOutdated.into());
+        }
+        Ok(())
+    }
+}
+
+/// Decides whether a refill follows `error`.
+pub async fn respond_to_halt(
+    rows: &dyn Rows,
+    identity: &PipelineIdentity,
+    error: SourceError,
+    checkpoint: Option<&Position>,
+    before: BeforeHalt,
+) -> GapResponse {
+    let (gap_kind @ Some(_), Some(pipeline)) = (error.fault().gap, identity.pipeline()) else {
+        return GapResponse::Fail(identity.explain_ways_out(error));
+    };
+    // A checkpoint on a server is not claimed if it is from another database server.
+    let peeked = match checkpoint {
+        None => identity.peek_checkpoint().await,
+        Some(_) => None,
+    };
+    let past = PipelinePast {
+        rows,
+        pipeline,
+        saved: checkpoint.or(peeked.as_ref()),
+        gap_kind,
+    };
+    let survey = match past.survey_gap().await {
+        Ok(survey) => survey,
+        Err(passing) if passing.recovery_action() != RecoveryAction::Halt => return GapResponse::Fail(passing),
+        Err(obstacle) => {
+            let is_wanted = before == BeforeHalt::Flag || pipeline.refill;
+            return GapResponse::Fail(explain_obstacle(identity, error, &obstacle, is_wanted));
+        }
+    };
+    let (decision, doubts) = gather_facts(identity, past, &survey, before).decide();
+    if decision == RefillDecision::WaitForOperator {
+        return GapResponse::Fail(offer_refill(identity, error, &survey, &doubts));
+    }
+    tracing::warn!(
+        gap = Diagnosis::from_message(error_chain(&error)).cause,
+        "the log has a gap, so a refill sends {}. Some events will arrive again. tailpost cannot know whether somebody has \
+         deleted or changed rows of the gap",
+        survey.describe_count()
+    );
+    for doubt in doubts {
+        tracing::warn!("the operator has asked for this refill, although {doubt}");
+    }
+    if decision == RefillDecision::SecondTry {
+        tracing::warn!(
+            "the server has dropped its oldest log during the last refill, so this one goes on at the end of the log. It \
+             lacks the events whose rows are deleted. Remedy: if there are such, send them with `tailpost replay --from log`"
+        );
+    }
+    let is_cautious = decision == RefillDecision::Cautious;
+    let reads_rest_of_log = survey.may_have_events_without_rows || is_cautious;
+    let (horizon, keys) = survey.next;
+    GapResponse::Refill(Box::new(DecidedRefill {
+        before: survey.before,
+        next: (horizon.filter(|_| !reads_rest_of_log), keys),
+        reads_rest_of_log,
+        before_next_halt: if is_cautious {
+            BeforeHalt::CautiousRefill
+        } else {
+            BeforeHalt::Refill
+        },
+        checkpoint_for_second_look: past.saved.filter(|_| decision == RefillDecision::Provisional).cloned(),
+    }))
+}
+
+fn gather_facts(
+    identity: &PipelineIdentity,
+    past: PipelinePast<'_>,
+    survey: &RefillSurvey,
+    before: BeforeHalt,
+) -> GapFacts {
+    GapFacts {
+        before,
+        is_same_log: past.gap_kind == Some(GapKind::LostLog),
+        is_flag_used: identity.used_flag().is_some(),
+        may_run_unattended: past.pipeline.refill,
+        doubts: survey.doubts(past),
+        sends_whole_outbox: survey.outboxes.iter().any(|rows| rows.are_all),
+        has_unordered_outbox: survey.outboxes.iter().any(|rows| !rows.traits.has_known_order),
+        hides_deleted_rows: survey.hides_deleted_rows,
+    }
+}
+
+/// Makes the refill the first remedy of the halt, unless the position can be brought back. A flag that gives the events up
+/// is named only for an outbox without them.
+fn offer_refill(
+    identity: &PipelineIdentity,
+    error: SourceError,
+    survey: &RefillSurvey,
+    doubts: &[String],
+) -> SourceError {
+    let halt = Diagnosis::from_message(error_chain(&error));
+    let mut cause = format!("{}. A refill would send {}", halt.cause, survey.describe_count());
+    if !doubts.is_empty() {
+        let named = &doubts[..doubts.len().min(MOST_NAMED_DOUBTS)];
+        cause += &format!(". Only an operator may begin it, because {}", named.join(", and "));
+        if let more @ 1.. = doubts.len() - named.len() {
+            cause += &format!(", and for {reasons}", reasons = count_of(more, "more reasons"));
+        }
+    }
+    let mut remedy = format!(
+        "if this is the right server and its outbox keeps the rows, start once with {} to send them",
+        identity.flag_for_next_start(RecoveryFlag::Refill)
+    );
+    let ways = error.ways_out();
+    if let Some(better) = ways.describe(&[WayKind::Resume]) {
+        remedy = format!("{better}. Otherwise, {remedy}");
+    }
+    remedy.extend(
+        ways.describe(&[WayKind::Advice])
+            .map(|rest| format!(". Other ways: {rest}")),
+    );
+    if let Some(flag) = ways.preferred_flag() {
+        let flag = identity.flag_for_next_start(flag);
+        remedy += &format!(". Only if no row has the missing events, start once with {flag} to go on without them");
+    }
+    let remedy = Some(remedy);
+    SourceError::Explained {
+        text: Diagnosis { cause, remedy }.to_string(),
+        may_be_overtaken: error.fault().may_be_overtaken,
+    }
+}
+
+/// Says why no refill is possible, unless nobody has asked for one and nothing could make it possible.
+fn explain_obstacle(
+    identity: &PipelineIdentity,
+    error: SourceError,
+    obstacle: &SourceError,
+    is_wanted: bool,
+) -> SourceError {
+    if !is_wanted && matches!(obstacle, SourceError::Table(TableError::NoRows { .. })) {
+        return identity.explain_ways_out(error);
+    }
+    let obstacle = obstacle.describe_without_flags();
+    let may_be_overtaken = error.fault().may_be_overtaken;
+    let halt = Diagnosis::from_message(error_chain(&identity.explain_ways_out(error)));
+    let remedy = match obstacle.remedy {
+        Some(first) => Some(format!(
+            "for a refill, {first}. If that is not possible: {}",
+            halt.remedy.unwrap_or_default()
+        )),
+        None => halt.remedy,
+    };
+    let cause = format!("{}. No refill is possible: {}", halt.cause, obstacle.cause);
+    SourceError::Explained {
+        text: Diagnosis { cause, remedy }.to_string(),
+        may_be_overtaken,
+    }
+}

@@ -1,0 +1,141 @@
+//! The lines of `tailpost check` about a refill.
+
+use tailpost_config::Pipeline;
+use tailpost_core::position::Position;
+use tailpost_core::report::diagnosis::Diagnosis;
+use tailpost_core::report::error_text::error_chain;
+use tailpost_core::report::finding::Finding;
+use tailpost_source::{PipelineIdentity, PositionOrMarks, RecoveryAction, SourceError};
+
+use super::doubts::{RowsToRefill, doubts_about_pipeline};
+use super::survey::{PipelinePast, RefillOutlook};
+use super::{BeforeHalt, RefillDecision, explain_obstacle, gather_facts, offer_refill};
+use crate::Rows;
+
+const REFILL: &str = "refill";
+
+/// The findings for an error with which a start would halt, unless it refills.
+pub async fn check_halt(
+    rows: &dyn Rows,
+    identity: &PipelineIdentity,
+    subject: &'static str,
+    error: SourceError,
+    beginning: Option<&PositionOrMarks>,
+) -> Vec<Finding> {
+    let failure = |error: SourceError| Finding::bad(subject, error_chain(&error));
+    let (gap_kind @ Some(_), Some(pipeline), Some(beginning)) = (error.fault().gap, identity.pipeline(), beginning)
+    else {
+        return vec![failure(error)];
+    };
+    let past = PipelinePast {
+        rows,
+        pipeline,
+        saved: beginning.from.as_ref(),
+        gap_kind,
+    };
+    let survey = match past.survey_gap().await {
+        Ok(survey) => survey,
+        Err(obstacle) => return vec![failure(explain_obstacle(identity, error, &obstacle, pipeline.refill))],
+    };
+    let (decision, doubts) = gather_facts(identity, past, &survey, BeforeHalt::Nothing).decide();
+    let halt = if decision != RefillDecision::WaitForOperator {
+        let gap = Diagnosis::from_message(error_chain(&error)).cause;
+        Finding::warning(subject, format!("{gap}. The next start refills this gap by itself"))
+    } else {
+        failure(offer_refill(identity, error, &survey, &doubts))
+    };
+    Vec::from_iter([halt].into_iter().chain(survey.outboxes.iter().map(describe_rows)))
+}
+
+fn describe_rows(rows: &RowsToRefill) -> Finding {
+    let text = format!("would send {}, in the order of {}", rows.describe_count(), rows.order);
+    if rows.are_all && rows.count > 0 {
+        Finding::warning(REFILL, format!("{text}. Nothing shows which of them were read"))
+    } else {
+        Finding::good(REFILL, text)
+    }
+}
+
+/// Says for each outbox what a later gap will bring, if the file sets `refill`. `earlier` has the findings about the database.
+pub async fn check_refill(
+    rows: &dyn Rows,
+    pipeline: &Pipeline,
+    saved: Option<&Position>,
+    earlier: &[Finding],
+) -> Vec<Finding> {
+    // The file's own warning covers events without rows.
+    let is_expected = pipeline.refill && pipeline.source.events_without_rows().is_none();
+    if !is_expected || earlier.iter().any(|found| found.subject == REFILL) {
+        return Vec::new();
+    }
+    let past = PipelinePast {
+        rows,
+        pipeline,
+        saved,
+        gap_kind: None,
+    };
+    let doubtful = |text: Diagnosis| Finding::warning(REFILL, text.to_string());
+    let outlook = match past.look_ahead().await {
+        Ok(outlook) => outlook,
+        Err(obstacle @ SourceError::Table(_)) if obstacle.recovery_action() == RecoveryAction::Halt => {
+            let text = format!("a gap cannot be filled: {}", obstacle.describe_without_flags());
+            return vec![Finding::warning(REFILL, text)];
+        }
+        Err(error) => {
+            let text = format!("cannot tell what a gap will bring: {}", error_chain(&error));
+            return vec![Finding::warning(REFILL, text)];
+        }
+    };
+    let lines = group_outboxes_by_doubts(past, &outlook)
+        .into_iter()
+        .map(|(outboxes, doubts)| {
+            if doubts.is_empty() {
+                return Finding::good(REFILL, format!("a gap in {outboxes} heals by itself"));
+            }
+            let causes = Vec::from_iter(doubts.iter().map(|doubt| doubt.cause.as_str())).join(", and ");
+            let remedies = Vec::from_iter(doubts.iter().filter_map(|doubt| doubt.remedy.as_deref())).join("; ");
+            doubtful(Diagnosis {
+                cause: format!("a gap in {outboxes} may wait for --refill, because {causes}"),
+                remedy: (!remedies.is_empty()).then_some(remedies),
+            })
+        });
+    lines.collect()
+}
+
+/// Outboxes with equal doubts share a line, such as "`a.outbox` and 99 more".
+fn group_outboxes_by_doubts(past: PipelinePast<'_>, outlook: &RefillOutlook) -> Vec<(String, Vec<Diagnosis>)> {
+    const MOST_NAMED: usize = 5;
+    let pipeline = past.pipeline;
+    let of_file = [
+        doubts_about_pipeline(pipeline),
+        past.owes_limited_backfill().then(|| {
+            "the backfill, which leaves some rows out, has not ended yet. Remedy: run `tailpost check` again after it".to_owned()
+        }),
+    ];
+    let mut common = Vec::from_iter(of_file.into_iter().flatten().map(Diagnosis::from_message));
+    common.extend(outlook.doubts.iter().cloned());
+    let cleanup_age = pipeline.cleanup.as_ref().map(|cleanup| cleanup.after);
+    let mut groups: Vec<(Vec<String>, Vec<Diagnosis>)> = Vec::new();
+    for outbox in &outlook.outboxes {
+        let name = format!("`{}`", outbox.traits.name);
+        let doubts = [outbox.all_doubts(cleanup_age), common.clone()].concat();
+        match groups.iter_mut().find(|(_, others)| *others == doubts) {
+            Some((names, _)) => names.push(name),
+            None => groups.push((vec![name], doubts)),
+        }
+    }
+    let has_several = groups.len() > 1;
+    let lines = groups.into_iter().map(|(mut names, mut doubts)| {
+        if has_several && doubts.is_empty() {
+            doubts.push(Diagnosis::from_message("another outbox can halt the pipeline"));
+        }
+        let more = names.split_off(names.len().min(MOST_NAMED)).len();
+        let more = if more > 0 {
+            format!(" and {more} more")
+        } else {
+            String::new()
+        };
+        (names.join(", ") + &more, doubts)
+    });
+    lines.collect()
+}

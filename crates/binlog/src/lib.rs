@@ -1,0 +1,3 @@
+mod byte_reader;
+pub mod events;
+pub mod rows;

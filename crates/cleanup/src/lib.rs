@@ -1,0 +1,375 @@
+//! Deletes delivered rows from the outbox tables.
+//!
+//! A row can get into a table without coming through the log, so neither its age nor the checkpoint proves that it was
+//! delivered. Each row in the stream gets a receipt, the sinks sign it, and a signed receipt becomes a stored note. The
+//! clean-up deletes the rows of those notes, and only counts the others.
+
+mod delete_unpublished;
+mod kept;
+mod partitions;
+mod preflight;
+mod replayed_rows;
+mod round;
+mod table;
+mod unmarked_rows;
+
+use std::collections::{HashMap, HashSet};
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+pub use delete_unpublished::prepare_delete_unpublished;
+use futures_util::future::BoxFuture;
+use jiff::Timestamp;
+pub use kept::{KeptRowSet, ManualCleanup};
+pub use preflight::check_cleanup;
+pub use replayed_rows::{ReplayedRowsError, ReplayedRowsFile, ReplayedSink, UnsentRowCounts};
+use table::TableToClean;
+use tailpost_clients::schema_registry::SchemaIdConfirmer;
+use tailpost_config::{CleanupConfig, Pipeline, SourceConfig};
+use tailpost_core::position::Position;
+use tailpost_core::receipt::SchemaStamp;
+use tailpost_core::report::error_text::{error_chain, one_line_excerpt};
+use tailpost_core::status::{PipelineStatus, RequiredAccess, State};
+use tailpost_source::{SourceError, TableError};
+use tailpost_sql::{SqlDatabase, TableConnection};
+use tailpost_stores::delivered::{DeliveryNote, DeliveryNotes, NoteId};
+use tokio::sync::mpsc;
+use tokio::time::{Instant, sleep};
+
+const SHORTEST_PAUSE: Duration = Duration::from_secs(1);
+const LONGEST_PAUSE: Duration = Duration::from_secs(60);
+/// The bounds of the rate of deletes, unless the pipeline file names one.
+const LEAST_ROWS_PER_SECOND: u32 = 5_000;
+const MOST_ROWS_PER_SECOND: u32 = 20_000;
+/// The most rows of dead letters that wait to be listed for the other sinks.
+const MOST_PARTLY_DELIVERED: usize = 65_536;
+const CHECKPOINT_POLL: Duration = Duration::from_millis(100);
+/// After a scan, the next one waits this many times as long as the scan took, but at most `LONGEST_REST`.
+const REST_FACTOR: u32 = 50;
+const LONGEST_REST: Duration = Duration::from_secs(3600);
+/// The time between two warnings about the same failure.
+const REMINDER: Duration = Duration::from_secs(600);
+
+/// The things that every part of one pipeline's clean-up needs.
+#[derive(Clone)]
+pub struct CleanupContext {
+    source: SourceConfig,
+    database: Arc<dyn SqlDatabase>,
+    cleanup: CleanupConfig,
+    rows_per_second: u32,
+    notes: Arc<DeliveryNotes>,
+    schema_ids: SchemaIdConfirmer,
+    pub replayed: ReplayedRowsFile,
+    status: Arc<PipelineStatus>,
+}
+
+impl CleanupContext {
+    pub fn new(
+        database: Arc<dyn SqlDatabase>,
+        pipeline: &Pipeline,
+        state_dir: &Path,
+        status: &Arc<PipelineStatus>,
+    ) -> Option<(Self, BoxFuture<'static, ()>)> {
+        let source = pipeline.source.clone();
+        let cleanup = pipeline.cleanup.clone()?;
+        let status = Arc::clone(status);
+        let (partly_delivered, rows) = mpsc::channel(MOST_PARTLY_DELIVERED);
+        let (notes, keeping) = DeliveryNotes::new(pipeline, &cleanup, state_dir, &status, partly_delivered);
+        let replayed = ReplayedRowsFile::new(state_dir, pipeline);
+        let listing = replayed.clone().list_partly_delivered_rows(rows);
+        let keeping = async {
+            tokio::join!(keeping, listing);
+        };
+        Some((
+            Self {
+                source,
+                database,
+                rows_per_second: cleanup.rows_per_second.unwrap_or(LEAST_ROWS_PER_SECOND),
+                cleanup,
+                notes,
+                schema_ids: SchemaIdConfirmer::new(pipeline),
+                replayed,
+                status,
+            },
+            Box::pin(keeping),
+        ))
+    }
+
+    pub fn delivered_row_store(&self) -> Arc<DeliveryNotes> {
+        Arc::clone(&self.notes)
+    }
+
+    /// Reads a note. A row whose record has a lost schema id does not count as delivered, so it is left out.
+    async fn read_delivered_rows_with_valid_schemas(&mut self, id: NoteId) -> Result<DeliveryNote, TableError> {
+        let mut note = self.notes.read(id).await.map_err(TableError::Notes)?;
+        if self.cleanup.delete_skipped {
+            note.count_filtered_rows_as_delivered();
+        }
+        let mut lost = HashSet::new();
+        for bytes in note.distinct_schema_stamps() {
+            if !self.are_schemas_still_registered(bytes).await? {
+                lost.insert(bytes);
+            }
+        }
+        Ok(if lost.is_empty() {
+            note
+        } else {
+            note.without_rows_stamped_with(&lost)
+        })
+    }
+
+    pub fn confirm_schemas_of_replays<'a>(
+        &'a mut self,
+        sinks: &'a mut [ReplayedSink],
+    ) -> BoxFuture<'a, Result<(), SourceError>> {
+        Box::pin(async move {
+            for sink in sinks {
+                sink.are_schemas_confirmed = self.are_schemas_still_registered(&sink.schemas.0).await?;
+            }
+            Ok(())
+        })
+    }
+
+    /// False also if the stored stamps are damaged.
+    async fn are_schemas_still_registered(&mut self, stored_stamps: &[u8]) -> Result<bool, TableError> {
+        let stamps = SchemaStamp::parse_all(stored_stamps);
+        let mut are_registered = stamps.is_some();
+        // Ask for all of them, so that each lost id is reported.
+        for stamp in stamps.into_iter().flatten() {
+            let subject = one_line_excerpt(stamp.subject.as_bytes());
+            are_registered &= Box::pin(self.schema_ids.is_still_registered(stamp, &self.status))
+                .await
+                .map_err(|error| TableError::SchemaIds {
+                    subject,
+                    source: Box::new(error),
+                })?;
+        }
+        Ok(are_registered)
+    }
+
+    fn max_rows_per_statement(&self) -> usize {
+        self.cleanup.batch_size.min(self.rows_per_second) as usize
+    }
+
+    /// Whether the notes take three quarters of their space.
+    fn is_delivered_row_store_nearly_full(&self) -> bool {
+        self.status.snapshot().notes_bytes >= Some(self.cleanup.max_notes_bytes / 4 * 3)
+    }
+}
+
+/// The clean-up of a running pipeline.
+pub struct OutboxCleaner {
+    context: CleanupContext,
+    /// The pipeline's file and state folder, for the commands in a remedy.
+    arguments: String,
+    /// The time between two rounds.
+    pause: Duration,
+    /// The notes that need no look before a certain time.
+    postponed: HashMap<NoteId, Instant>,
+    /// The tables that lose whole partitions. The value says whether a partition is detached, and not dropped yet.
+    by_partition: HashMap<Arc<str>, bool>,
+    /// The pipeline's number of events at the start of the last round.
+    received: (u64, Instant),
+    /// For each table, the number of consecutive batches whose DELETE had no effect.
+    without_effect: HashMap<Arc<str>, u32>,
+    /// For each old partition, the transactions of unknown age that were open when it was first found.
+    awaited: HashMap<String, Vec<String>>,
+    next_count: Instant,
+    next_partitions: Instant,
+    /// The time that the present scan has waited for the checkpoint or a lock, which costs the database nothing.
+    waited: Duration,
+    /// The first failure of this round.
+    failure: Option<String>,
+    /// A failure of this round that is a refused login or right.
+    denial: Option<String>,
+    warned: Option<(String, Instant)>,
+}
+
+fn timestamp_ago(age: Duration) -> Timestamp {
+    Timestamp::now().saturating_sub(age).unwrap_or(Timestamp::UNIX_EPOCH)
+}
+
+/// The index of the table whose rows the log has under this name.
+fn table_index(tables: &[TableToClean], name: &str) -> Option<usize> {
+    tables
+        .iter()
+        .position(|cleaned| cleaned.table.matches_name_in_log(name))
+}
+
+impl OutboxCleaner {
+    pub fn new(context: CleanupContext, arguments: String) -> Self {
+        Self {
+            pause: (context.cleanup.after / 10).clamp(SHORTEST_PAUSE, LONGEST_PAUSE),
+            context,
+            arguments,
+            postponed: HashMap::new(),
+            by_partition: HashMap::new(),
+            received: (0, Instant::now()),
+            without_effect: HashMap::new(),
+            awaited: HashMap::new(),
+            next_count: Instant::now(),
+            next_partitions: Instant::now(),
+            waited: Duration::ZERO,
+            failure: None,
+            denial: None,
+            warned: None,
+        }
+    }
+
+    /// Cleans up from time to time, while the pipeline is ready. A failure never affects the delivery. Never returns.
+    pub fn run(mut self) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            loop {
+                if let Some(reason) = self.context.status.reason_to_keep_delivered_rows() {
+                    self.failure = Some(reason);
+                    self.report_failure();
+                    sleep(self.pause).await;
+                    continue;
+                }
+                if self.delivered_position().is_none() {
+                    if matches!(self.context.status.state(), State::StandBy { .. }) {
+                        self.context.status.replace_undeleted_row_counts(None);
+                    }
+                    sleep(SHORTEST_PAUSE).await;
+                    continue;
+                }
+                self.adjust_delete_rate();
+                let has_more = Box::pin(self.run_cleanup_pass())
+                    .await
+                    .inspect_err(|error| self.remember_failure(error));
+                self.report_failure();
+                if !matches!(has_more, Ok(true)) {
+                    sleep(self.pause).await;
+                }
+            }
+        })
+    }
+
+    /// Deletes twice as fast as events come, because a round also reads and waits.
+    fn adjust_delete_rate(&mut self) {
+        let received = self.context.status.snapshot().totals.received;
+        let (before, since) = std::mem::replace(&mut self.received, (received, Instant::now()));
+        let rate = 2.0 * received.saturating_sub(before) as f64 / since.elapsed().as_secs_f64();
+        let rate = (rate as u32).clamp(LEAST_ROWS_PER_SECOND, MOST_ROWS_PER_SECOND);
+        self.context.rows_per_second = self.context.cleanup.rows_per_second.unwrap_or(rate);
+    }
+
+    /// Returns true if more notes are due.
+    async fn run_cleanup_pass(&mut self) -> Result<bool, SourceError> {
+        self.context.schema_ids.clear_cached_answers();
+        let now = Instant::now();
+        let cleanup = &self.context.cleanup;
+        let old_us = if cleanup.after.is_zero() {
+            i64::MAX
+        } else {
+            timestamp_ago(cleanup.after).as_microsecond()
+        };
+        self.postponed.retain(|_, until| *until > now);
+        let mut due = self
+            .context
+            .notes
+            .flush_and_list_ids()
+            .await
+            .map_err(TableError::Notes)?;
+        due.retain(|id| id.earliest_row_time_us() <= old_us && !self.postponed.contains_key(id));
+        if due.is_empty() && now < self.next_count && !cleanup.drop_partitions {
+            return Ok(false);
+        }
+        let mut connection = self.context.database.connect_to_tables().await?;
+        let has_more = self.clean_tables(&mut connection, due).await;
+        connection.close().await;
+        has_more
+    }
+
+    async fn clean_tables(&mut self, connection: &mut TableConnection, due: Vec<NoteId>) -> Result<bool, SourceError> {
+        let tables = TableToClean::load_all(connection, &self.context.source, &self.context.cleanup).await?;
+        let tables: Vec<_> = tables
+            .into_iter()
+            .flat_map(|table| table.inspect_err(|error| self.remember_failure(error)))
+            .collect();
+        if self.context.cleanup.drop_partitions && self.next_partitions <= Instant::now() {
+            let begun = self.start_scan_timer();
+            for table in &tables {
+                if let Err(error) = self.drop_old_delivered_partitions(connection, table).await {
+                    self.remember_failure(&error);
+                }
+            }
+            self.next_partitions = self.next_scan_at(begun);
+        }
+        let has_more = self.delete_due_rows(connection, &tables, due).await?;
+        if self.next_count <= Instant::now() {
+            let begun = self.start_scan_timer();
+            let counted = self.count_and_report_old_undelivered_rows(connection, &tables).await;
+            self.next_count = self.next_scan_at(begun).max(Instant::now() + 5 * self.pause);
+            counted?;
+        }
+        Ok(has_more)
+    }
+
+    fn start_scan_timer(&mut self) -> Instant {
+        self.waited = Duration::ZERO;
+        Instant::now()
+    }
+
+    /// The time for the next scan. A quarter of a second is free, so that a small table needs no rest.
+    fn next_scan_at(&self, begun: Instant) -> Instant {
+        let worked = begun.elapsed().saturating_sub(self.waited + Duration::from_millis(250));
+        Instant::now() + (worked * REST_FACTOR).min(LONGEST_REST)
+    }
+
+    /// The position before which all events are delivered; `None` unless the pipeline is ready, and past its backfill.
+    fn delivered_position(&self) -> Option<Position> {
+        let status = &self.context.status;
+        status
+            .delivered_position()
+            .filter(|position| position.backfill_position().is_none() && status.snapshot().ready.is_ok())
+            .filter(|_| !status.must_keep_delivered_rows())
+    }
+
+    /// Waits until the checkpoint has passed the present end of the log. Returns false if the pipeline is no longer ready,
+    /// or reads another log.
+    async fn wait_for_checkpoint_at_log_end(&mut self, connection: &mut TableConnection) -> Result<bool, SourceError> {
+        let end = connection.query_log_end().await?;
+        let begun = Instant::now();
+        loop {
+            match self
+                .delivered_position()
+                .and_then(|position| end.is_reached_at(&position))
+            {
+                Some(false) => sleep(CHECKPOINT_POLL).await,
+                found => {
+                    self.waited += begun.elapsed();
+                    return Ok(found.is_some());
+                }
+            }
+        }
+    }
+
+    /// Remembers a failure. The round goes on with the other tables.
+    fn remember_failure(&mut self, error: &(dyn std::error::Error + 'static)) {
+        if error
+            .downcast_ref()
+            .is_some_and(|error: &SourceError| error.fault().is_access_denied)
+        {
+            self.denial = Some(format!("the clean-up fails: {}", error_chain(error)));
+        }
+        self.failure.get_or_insert_with(|| error_chain(error));
+    }
+
+    fn report_failure(&mut self) {
+        self.context
+            .status
+            .set_access_denied(RequiredAccess::Cleanup, self.denial.take());
+        let Some(error) = self.failure.take() else { return };
+        self.context.status.update_totals(|totals| totals.cleanup_failures += 1);
+        if self
+            .warned
+            .as_ref()
+            .is_none_or(|(last, at)| *last != error || at.elapsed() >= REMINDER)
+        {
+            tracing::warn!(error, "the clean-up failed and is tried again; events are not affected");
+            self.warned = Some((error, Instant::now()));
+        }
+    }
+}

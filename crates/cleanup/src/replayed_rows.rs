@@ -1,0 +1,295 @@
+//! The rows without a note that a sink is known to have: a replay has sent them, or has found them in the target.
+//!
+//! Commands write this file. The pipeline adds the rows that only some sinks have refused, for the other sinks. The running pipeline turns its rows into notes, and `tailpost cleanup` deletes them.
+
+use std::fs::{self, OpenOptions};
+use std::io;
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use rusqlite::{Connection, params};
+use tailpost_config::{Pipeline, SinkConfig};
+use tailpost_core::receipt::{DeliveryReceipt, RowDigest, SchemaStamps};
+use tailpost_core::report::error_text::error_chain;
+use tailpost_core::report::shell::quote_for_shell;
+use tailpost_stores::delivered::DeliveryNote;
+use tailpost_stores::state_files::StateFileKind;
+use tokio::sync::mpsc;
+
+use super::kept::run_blocking;
+use super::unmarked_rows::{RowsNotMarkedDelivered, UnnotedRow};
+
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "cannot use `{path}`, the list of the rows that replays have sent. Remedy: check --state-dir and its rights. If the \
+     file is damaged, delete it and replay again"
+)]
+pub struct ReplayedRowsError {
+    path: PathBuf,
+    source: io::Error,
+}
+
+/// A sink with the settings of its file. A replay with other settings may have sent other records, or sent them elsewhere.
+#[derive(Clone)]
+pub struct ReplayedSink {
+    pub id: String,
+    settings_checksum: u32,
+    /// Stands for the sink in the rows that it has acknowledged to the pipeline. Like a note, they outlast an edit of the file.
+    id_checksum: u32,
+    /// The schemas with which the replays encoded their records.
+    pub(crate) schemas: SchemaStamps,
+    /// The listed rows count as sent only if the registry still has those schemas.
+    pub are_schemas_confirmed: bool,
+}
+
+impl ReplayedSink {
+    /// The pipeline's leading sink; `None` if there is no clean-up, or the sink's acknowledgements prove nothing.
+    pub fn leading(pipeline: &Pipeline) -> Option<Self> {
+        (pipeline.cleanup.is_some() && pipeline.sink.confirms_arrival()).then(|| Self::new(pipeline, &pipeline.sink))
+    }
+
+    fn checksums(&self) -> [u32; 2] {
+        [self.settings_checksum, self.id_checksum]
+    }
+
+    fn new(pipeline: &Pipeline, sink: &SinkConfig) -> Self {
+        let settings = format!("{} {}", pipeline.settings_checksum, sink.id());
+        Self {
+            id: sink.id().to_owned(),
+            settings_checksum: crc32fast::hash(settings.as_bytes()),
+            id_checksum: crc32fast::hash(format!("acknowledged by {}", sink.id()).as_bytes()),
+            schemas: SchemaStamps::default(),
+            are_schemas_confirmed: false,
+        }
+    }
+}
+
+/// The numbers of rows that no replay has sent.
+pub struct UnsentRowCounts {
+    pub for_any_sink: u64,
+    /// The part of `for_any_sink` that a filter has dropped.
+    pub filtered: u64,
+    /// Without the filtered rows.
+    pub by_sink: Vec<u64>,
+}
+
+#[derive(Clone)]
+pub struct ReplayedRowsFile {
+    pub path: PathBuf,
+    /// The sinks that must have a row before it is deleted.
+    sinks: Vec<ReplayedSink>,
+    /// Optional sinks count here too.
+    has_several_sinks: bool,
+}
+
+impl ReplayedRowsFile {
+    pub fn new(state_dir: &Path, pipeline: &Pipeline) -> Self {
+        let sinks = pipeline.sinks_counted_by_cleanup();
+        Self {
+            path: StateFileKind::ReplayedRows.path(state_dir, &pipeline.name),
+            sinks: sinks.map(|sink| ReplayedSink::new(pipeline, sink)).collect(),
+            has_several_sinks: !pipeline.further_sinks.is_empty(),
+        }
+    }
+
+    /// The `--sink` options of the replays that send a row to each sink that must have it. One sink needs no option.
+    pub(crate) fn sink_options(&self) -> Vec<String> {
+        let option = |sink: &ReplayedSink| format!(" --sink {}", quote_for_shell(&sink.id));
+        if self.has_several_sinks {
+            self.sinks.iter().map(option).collect()
+        } else {
+            vec![String::new()]
+        }
+    }
+
+    /// Each sink that must have a row, with the schemas of its replays.
+    pub fn read_sinks(&self) -> Result<Vec<ReplayedSink>, ReplayedRowsError> {
+        let mut sinks = self.sinks.clone();
+        if !self.path.exists() {
+            return Ok(sinks);
+        }
+        self.in_transaction(|file| {
+            let mut select = file.prepare("SELECT stamps FROM schemas WHERE sink IN (?1, ?2)")?;
+            for sink in &mut sinks {
+                for stamps in select.query_map(sink.checksums(), |row| row.get::<_, Vec<u8>>(0))? {
+                    sink.schemas.0.extend(stamps?);
+                }
+            }
+            Ok(sinks)
+        })
+    }
+
+    pub fn forget_rows_of_sink(&self, sink: &ReplayedSink) -> Result<(), ReplayedRowsError> {
+        self.in_transaction(|file| {
+            ["schemas", "replayed", "arrived"].into_iter().try_for_each(|table| {
+                file.execute(&format!("DELETE FROM {table} WHERE sink IN (?1, ?2)"), sink.checksums())
+                    .map(drop)
+            })
+        })
+    }
+
+    /// `stamps` has the stored [`SchemaStamps`] of the rows' records.
+    pub fn add_rows<'a>(
+        &self,
+        sink: &ReplayedSink,
+        rows: impl IntoIterator<Item = RowDigest>,
+        stamps: impl IntoIterator<Item = &'a [u8]>,
+    ) -> Result<(), ReplayedRowsError> {
+        let mut rows = rows.into_iter().peekable();
+        if rows.peek().is_none() {
+            return Ok(());
+        }
+        self.in_transaction(|file| insert_rows(file, sink.settings_checksum, rows, stamps))
+    }
+
+    /// Lists each row for the sinks that have not refused it. A replay of its dead letters then completes the evidence.
+    pub(crate) async fn list_partly_delivered_rows(self, mut receipts: mpsc::Receiver<Arc<DeliveryReceipt>>) {
+        let mut taken = Vec::new();
+        while receipts.recv_many(&mut taken, usize::MAX).await > 0 {
+            let (file, taken) = (self.clone(), std::mem::take(&mut taken));
+            if let Err(error) = run_blocking(move || file.add_partly_delivered_rows(&taken)).await {
+                tracing::warn!(error = %error_chain(&error), "the rows of some dead letters will stay after their replay");
+            }
+        }
+    }
+
+    fn add_partly_delivered_rows(&self, receipts: &[Arc<DeliveryReceipt>]) -> Result<(), ReplayedRowsError> {
+        self.in_transaction(|file| {
+            for receipt in receipts {
+                let (refused_by, stamps) = (
+                    receipt.lock_refusing_sinks().clone(),
+                    receipt.lock_schema_stamps().clone(),
+                );
+                for sink in self.sinks.iter().filter(|sink| !refused_by.contains(&sink.id)) {
+                    let row = receipt.print.digest(&receipt.table.name);
+                    insert_rows(file, sink.id_checksum, [row], [stamps.0.as_slice()])?;
+                }
+            }
+            Ok(())
+        })
+    }
+
+    /// Adds the delivered rows of a replay's notes.
+    pub fn add_notes(&self, sink: &ReplayedSink, notes: &[DeliveryNote]) -> Result<(), ReplayedRowsError> {
+        let sections = notes.iter().flat_map(|note| &note.sections);
+        let rows = sections.flat_map(|section| {
+            section
+                .row_fingerprints()
+                .map(|print| print.digest(&section.table.name))
+        });
+        self.add_rows(sink, rows, notes.iter().flat_map(DeliveryNote::distinct_schema_stamps))
+    }
+
+    /// With `take_out`, the rows that a sink lacks leave `rows`.
+    pub(crate) fn count_and_optionally_exclude_unsent_rows(
+        &self,
+        rows: &mut RowsNotMarkedDelivered,
+        sinks: &[ReplayedSink],
+        take_out: bool,
+    ) -> Result<UnsentRowCounts, ReplayedRowsError> {
+        let mut unsent = UnsentRowCounts {
+            for_any_sink: 0,
+            filtered: 0,
+            by_sink: vec![0; sinks.len()],
+        };
+        self.retain_rows(rows, sinks, |row, lacking| {
+            let is_unsent = lacking.contains(&true);
+            unsent.for_any_sink += u64::from(is_unsent);
+            unsent.filtered += u64::from(is_unsent && row.is_filtered);
+            for (count, lacks_row) in unsent.by_sink.iter_mut().zip(lacking) {
+                *count += u64::from(*lacks_row && !row.is_filtered);
+            }
+            !(is_unsent && take_out)
+        })?;
+        Ok(unsent)
+    }
+
+    /// `keeps` gets each row, and for each of the sinks whether it lacks the row.
+    pub(crate) fn retain_rows(
+        &self,
+        rows: &mut RowsNotMarkedDelivered,
+        sinks: &[ReplayedSink],
+        mut keeps: impl FnMut(UnnotedRow<'_>, &[bool]) -> bool,
+    ) -> Result<(), ReplayedRowsError> {
+        // Earlier versions of tailpost wrote the table `replayed`.
+        const FIND: &str = "SELECT 1 FROM arrived WHERE sink IN (?1, ?6) AND digest = ?2 UNION ALL \
+                            SELECT 1 FROM replayed WHERE (sink, outbox, key, checksum) = (?1, ?3, ?4, ?5)";
+        let mut compare = |file: Option<&Connection>| {
+            let mut find = file.map(|file| file.prepare(FIND)).transpose()?;
+            rows.retain(|row| {
+                let table = &*row.table.table.name;
+                let (checksum, key) = row.print.checksum_and_key();
+                let RowDigest(digest) = row.print.digest(table);
+                let lacks_row = |sink: &ReplayedSink| match find.as_mut().filter(|_| sink.are_schemas_confirmed) {
+                    Some(find) => Ok(!find.exists(params![
+                        sink.settings_checksum,
+                        digest,
+                        table,
+                        key,
+                        checksum,
+                        sink.id_checksum
+                    ])?),
+                    None => Ok(true),
+                };
+                let lacking = sinks.iter().map(lacks_row).collect::<rusqlite::Result<Vec<_>>>()?;
+                Ok(keeps(row, &lacking))
+            })
+        };
+        if self.path.exists() {
+            self.in_transaction(|file| compare(Some(file)))
+        } else {
+            compare(None).map_err(|error| self.to_error(io::Error::other(error)))
+        }
+    }
+
+    fn in_transaction<T>(&self, work: impl FnOnce(&Connection) -> rusqlite::Result<T>) -> Result<T, ReplayedRowsError> {
+        const BEGIN: &str = "BEGIN IMMEDIATE; CREATE TABLE IF NOT EXISTS replayed (sink INT, outbox TEXT, key BLOB, \
+                             checksum BLOB, PRIMARY KEY (sink, outbox, key, checksum)) WITHOUT ROWID; \
+                             CREATE TABLE IF NOT EXISTS arrived (sink INT, digest TEXT, PRIMARY KEY (sink, digest)) \
+                             WITHOUT ROWID; CREATE TABLE IF NOT EXISTS schemas (sink INT, stamps BLOB)";
+        let transact = || {
+            let file = Connection::open(&self.path)?;
+            file.execute_batch(BEGIN)?;
+            let result = work(&file)?;
+            file.execute_batch("COMMIT").map(|()| result)
+        };
+        let result = self
+            .create_private_file()
+            .and_then(|()| transact().map_err(io::Error::other));
+        result.map_err(|source| self.to_error(source))
+    }
+
+    fn to_error(&self, source: io::Error) -> ReplayedRowsError {
+        ReplayedRowsError {
+            path: self.path.clone(),
+            source,
+        }
+    }
+
+    /// The keys in the table `replayed` are not masked.
+    fn create_private_file(&self) -> io::Result<()> {
+        self.path.parent().map_or(Ok(()), fs::create_dir_all)?;
+        OpenOptions::new()
+            .append(true)
+            .create(true)
+            .mode(0o600)
+            .open(&self.path)
+            .map(drop)
+    }
+}
+
+fn insert_rows<'a>(
+    file: &Connection,
+    sink: u32,
+    rows: impl IntoIterator<Item = RowDigest>,
+    stamps: impl IntoIterator<Item = &'a [u8]>,
+) -> rusqlite::Result<()> {
+    let mut insert = file.prepare_cached("INSERT INTO schemas SELECT ?1, ?2 EXCEPT SELECT * FROM schemas")?;
+    for stamps in stamps {
+        insert.execute(params![sink, stamps])?;
+    }
+    let mut insert = file.prepare_cached("INSERT OR IGNORE INTO arrived VALUES (?1, ?2)")?;
+    let mut rows = rows.into_iter();
+    rows.try_for_each(|RowDigest(row)| insert.execute(params![sink, row]).map(drop))
+}

@@ -1,0 +1,248 @@
+//! An outbox table of the clean-up, and the statements that find and delete its rows.
+
+use std::time::Duration;
+
+use jiff::Timestamp;
+use tailpost_config::{CleanupConfig, OutboxFields, SourceConfig};
+use tailpost_core::event::SelectedAs;
+use tailpost_core::receipt::RowFingerprint;
+use tailpost_core::row::CellValue;
+use tailpost_source::channel::receipts::FingerprintColumns;
+use tailpost_source::{SourceError, TableError, TimeRange, layouts};
+use tailpost_sql::{DeleteOutcome, QueryRow, TableConnection, TableDescription, TimeColumn, join_with_and};
+use tokio::time::{Instant, sleep_until};
+
+/// The number of rows that one query of a scan returns.
+const PAGE_ROWS: usize = 10_000;
+/// The most statements for one batch, in the search for the rows that a foreign key needs.
+const MOST_ATTEMPTS: usize = 200;
+
+#[derive(Debug, Clone)]
+pub(crate) struct TableToClean {
+    pub(crate) table: TableDescription,
+    pub(crate) prints: FingerprintColumns,
+    /// `None` if a row's age is that of its commit.
+    pub(crate) time: Option<TimeColumn>,
+    /// The SQL condition for the rows that are meant for this pipeline.
+    pub(crate) ours: String,
+}
+
+/// A row that the table has now.
+#[derive(Debug)]
+pub(crate) struct FoundRow {
+    pub(crate) print: RowFingerprint,
+    /// A number that changes when the row is replaced.
+    pub(crate) version: u32,
+    /// `None` if the row has no time.
+    pub(crate) time_us: Option<i64>,
+}
+
+/// The result of deleting one batch.
+#[derive(Debug, Default)]
+pub(crate) struct DeletedBatch {
+    pub(crate) rows: u64,
+    /// Why some rows cannot be deleted; `None` if the others were only locked, changed or gone.
+    pub(crate) obstacle: Option<SourceError>,
+    /// Whether a statement succeeded, and all its rows are still there.
+    pub(crate) is_without_effect: bool,
+}
+
+/// Where a scan of a table has got to.
+#[derive(Debug, Default)]
+pub(crate) enum ScanPosition {
+    #[default]
+    AtStart,
+    /// The primary key of the last row.
+    After(Vec<String>),
+    Ended,
+}
+
+impl TableToClean {
+    /// Each outbox table, or the reason why it cannot be cleaned up.
+    pub(crate) async fn load_all(
+        connection: &mut TableConnection,
+        source: &SourceConfig,
+        cleanup: &CleanupConfig,
+    ) -> Result<Vec<Result<Self, TableError>>, SourceError> {
+        let mut tables = connection.list_tables().await?;
+        tables.retain(|table| table.selection == SelectedAs::Outbox);
+        connection.require_primary()?;
+        if !cleanup.on_replica && connection.may_receive_replicated_rows(&tables).await? {
+            return Err(TableError::Replica.into());
+        }
+        let keys = if cleanup.cascade {
+            vec![None; tables.len()]
+        } else {
+            connection.find_cascading_foreign_keys(&tables).await?
+        };
+        let mut cleaned = Vec::new();
+        for (table, key) in tables.into_iter().zip(keys) {
+            cleaned.push(match key {
+                Some(key) => Err(TableError::Cascades {
+                    table: table.name.to_string(),
+                    key,
+                }),
+                None => Self::new(table, source.outbox_fields(), cleanup),
+            });
+        }
+        Ok(cleaned)
+    }
+
+    fn new(table: TableDescription, fields: &OutboxFields, cleanup: &CleanupConfig) -> Result<Self, TableError> {
+        table.require_readable_in_order()?;
+        let own = fields.fields_for_table(&table.table);
+        let time = match table.time_column(own.time_column, own.time_form, "correct `cleanup.column`, or remove it") {
+            _ if cleanup.after.is_zero() && !cleanup.drop_partitions => None,
+            Err(error) if cleanup.column.is_some() => return Err(error),
+            found => found.ok(),
+        };
+        let of_layout = own.layout.map(|layout| {
+            layouts::deletable_rows_sql_filter(layout, &own.layout_options, |name| {
+                let at = table.column_index(name, "correct the layout or the table's name")?;
+                Ok(&table.columns[at].quoted)
+            })
+        });
+        Ok(Self {
+            prints: FingerprintColumns::choose_for_new_fingerprints(&table.table, fields, |_| true),
+            time,
+            ours: join_with_and([of_layout.transpose()?.flatten(), table.published.clone()]),
+            table,
+        })
+    }
+
+    /// The SQL condition for this pipeline's rows that are older than `until`, or have no time.
+    pub(crate) fn old_rows_sql_filter(&self, until: Timestamp) -> String {
+        let is_old = self.time.as_ref().map(|time| {
+            let older = self.table.time_condition(time, TimeRange { since: None, until });
+            format!("{older} OR {} IS NULL", self.table.columns[time.at].quoted)
+        });
+        join_with_and([Some(self.ours.clone()), is_old])
+    }
+
+    /// The rows that have the keys of these prints. Their own prints may differ.
+    pub(crate) async fn find_rows_by_key(
+        &self,
+        connection: &mut TableConnection,
+        columns: &FingerprintColumns,
+        prints: &[RowFingerprint],
+    ) -> Result<Vec<FoundRow>, SourceError> {
+        let among = self.row_keys_sql_filter(columns, prints.iter())?;
+        Ok(self.select_rows(connection, columns, &among).await?.0)
+    }
+
+    /// The next rows that meet the condition; `None` at the end. No lock is held between two pages.
+    pub(crate) async fn fetch_next_page(
+        &self,
+        connection: &mut TableConnection,
+        condition: &str,
+        scan: &mut ScanPosition,
+    ) -> Result<Option<Vec<FoundRow>>, SourceError> {
+        let after = match scan {
+            ScanPosition::AtStart => None,
+            ScanPosition::After(key) => Some(self.table.after_key_condition(&self.table.key, key)),
+            ScanPosition::Ended => return Ok(None),
+        };
+        let wanted = join_with_and([Some(condition.to_owned()), after]);
+        let order = self.table.order_by_sql(&self.table.key);
+        let clauses = format!("{wanted} ORDER BY {order} LIMIT {PAGE_ROWS}");
+        let (rows, last) = self.select_rows(connection, &self.prints, &clauses).await?;
+        *scan = match rows.len() {
+            PAGE_ROWS => ScanPosition::After(self.table.key_texts(&self.table.key, &last)?),
+            _ => ScanPosition::Ended,
+        };
+        Ok(Some(rows))
+    }
+
+    /// Runs a query whose text after WHERE is `clauses`. Also returns the values of the last row.
+    pub(crate) async fn select_rows(
+        &self,
+        connection: &mut TableConnection,
+        columns: &FingerprintColumns,
+        clauses: &str,
+    ) -> Result<(Vec<FoundRow>, Vec<CellValue>), SourceError> {
+        let table = &self.table;
+        let mut read = [&table.key[..], &columns.key, &columns.content].concat();
+        read.extend(self.time.as_ref().map(|time| time.at));
+        read.sort_unstable();
+        read.dedup();
+        let statement = format!(
+            "{} WHERE {clauses}",
+            table.select_sql(&read, &[&self.row_version_sql(columns)])
+        );
+        let mut rows = Vec::new();
+        let mut values = vec![CellValue::Absent; table.columns.len()];
+        let mut found = |mut cells: QueryRow| {
+            let version = table.parse_number(cells.pop().flatten())?;
+            table.fill_row(&mut values, &read, cells)?;
+            Ok::<_, TableError>(FoundRow {
+                print: columns
+                    .row_fingerprint(&values)
+                    .ok_or_else(|| table.unexpected_result_error("a key without NULL"))?,
+                version,
+                time_us: self.time.as_ref().and_then(|time| time.row_time_us(&values)),
+            })
+        };
+        connection
+            .for_each_row(&statement, &mut |cells| rows.push(found(cells)))
+            .await?;
+        Ok((rows.into_iter().collect::<Result<_, _>>()?, values))
+    }
+
+    /// Deletes the rows that are still as they were found, or none if the application has locked one of them. Then waits as
+    /// long as `rows_per_second` demands.
+    pub(crate) async fn delete_unchanged_rows(
+        &self,
+        connection: &mut TableConnection,
+        columns: &FingerprintColumns,
+        rows: &[FoundRow],
+        rows_per_second: u32,
+    ) -> Result<DeletedBatch, SourceError> {
+        let next = Instant::now() + Duration::from_secs_f64(rows.len() as f64 / f64::from(rows_per_second));
+        let mut parts = vec![rows];
+        let mut deleted = DeletedBatch::default();
+        for _ in 0..MOST_ATTEMPTS {
+            let Some(part) = parts.pop() else { break };
+            let mut versions: Vec<String> = part.iter().map(|row| row.version.to_string()).collect();
+            versions.dedup();
+            let is_unchanged = format!("{} IN ({})", self.row_version_sql(columns), versions.join(", "));
+            let keys = self.row_keys_sql_filter(columns, part.iter().map(|row| &row.print))?;
+            match connection
+                .delete_rows(&self.table, &format!("({keys}) AND {is_unchanged}"))
+                .await?
+            {
+                DeleteOutcome::Rows(0) => {
+                    deleted.is_without_effect = connection.count_rows(&self.table, &keys).await? == part.len() as u64;
+                }
+                DeleteOutcome::Rows(count) => deleted.rows += count,
+                DeleteOutcome::GaveWay => {}
+                DeleteOutcome::Refused(error) => {
+                    deleted.obstacle = Some(*error);
+                    parts.extend(
+                        part.chunks(part.len().div_ceil(2))
+                            .filter(|half| half.len() < part.len()),
+                    );
+                }
+            }
+        }
+        sleep_until(next).await;
+        Ok(deleted)
+    }
+
+    fn row_version_sql(&self, columns: &FingerprintColumns) -> String {
+        self.table
+            .row_version_sql(&[&columns.key[..], &columns.content].concat())
+    }
+
+    fn row_keys_sql_filter<'p>(
+        &self,
+        columns: &FingerprintColumns,
+        prints: impl Iterator<Item = &'p RowFingerprint>,
+    ) -> Result<String, TableError> {
+        let texts = |print: &RowFingerprint| {
+            let cells = columns.key.iter().zip(print.key_cells());
+            cells.map(|(at, bytes)| self.table.key_text(*at, bytes)).collect()
+        };
+        let keys: Vec<Vec<String>> = prints.map(texts).collect::<Result<_, _>>()?;
+        Ok(self.table.key_in_condition(&columns.key, keys.iter()))
+    }
+}

@@ -1,0 +1,133 @@
+//! Chooses a pipeline's source. Only this file matches on the kind of database, and only it names the sources' modules.
+
+mod dev_source;
+mod grantee;
+mod shown_position;
+mod source_factory;
+
+use std::path::Path;
+use std::sync::Arc;
+
+pub use dev_source::DevSource;
+use futures_util::future::BoxFuture;
+pub use grantee::insert_db_user_into_advice;
+pub use shown_position::position_display_fields;
+pub use source_factory::SourceFactory;
+use tailpost_backfill as backfill;
+use tailpost_backfill::{RowSampler, Rows};
+use tailpost_cleanup as cleanup;
+use tailpost_cleanup::CleanupContext;
+use tailpost_config::dsn::DatabaseDsn;
+use tailpost_config::{Pipeline, SourceConfig};
+use tailpost_core::report::finding::{Finding, FindingLevel};
+use tailpost_core::status::PipelineStatus;
+use tailpost_source::contract::{
+    DatabaseDiscovery, LogPositions, OutboxSizes, Removal, SetupCheck, Source, TemporaryReaders, TestEvents,
+};
+use tailpost_source::{PositionOrMarks, SourceError};
+use tailpost_source_mongodb::MongodbSource;
+use tailpost_source_mongodb::discovery::MongodbDiscovery;
+use tailpost_source_mysql::MysqlSource;
+use tailpost_source_mysql::discovery::MysqlDiscovery;
+use tailpost_source_postgres::PostgresSource;
+use tailpost_source_postgres::dev_slot::{DevSlot, SlotDatabase};
+use tailpost_source_postgres::discovery::PostgresDiscovery;
+pub use tailpost_source_postgres::{
+    ReplaySlot, Slot, TemporaryPublication, create_temporary_publication, inherit_last_event_end_lsn,
+};
+use tailpost_sql::SqlDatabase;
+
+/// All that each source adapter can do.
+pub trait Database: Source + SetupCheck + LogPositions + TemporaryReaders + Removal + OutboxSizes + TestEvents {}
+
+impl Database for PostgresSource {}
+impl Database for MysqlSource {}
+impl Database for MongodbSource {}
+
+pub fn of(config: &SourceConfig) -> Box<dyn Database> {
+    match config {
+        SourceConfig::Postgres(config) => Box::new(PostgresSource::new(config)),
+        SourceConfig::Mysql(config) => Box::new(MysqlSource::new(config)),
+        SourceConfig::Mongodb(config) => Box::new(MongodbSource::new(config)),
+    }
+}
+
+fn rows_of(config: &SourceConfig) -> Box<dyn Rows> {
+    match config {
+        SourceConfig::Postgres(config) => Box::new(PostgresSource::new(config).into_rows()),
+        SourceConfig::Mysql(config) => Box::new(MysqlSource::new(config).into_rows()),
+        SourceConfig::Mongodb(config) => Box::new(MongodbSource::new(config)),
+    }
+}
+
+/// Only an SQL database has a clean-up.
+fn sql_of(config: &SourceConfig) -> Option<Arc<dyn SqlDatabase>> {
+    match config {
+        SourceConfig::Postgres(config) => Some(Arc::new(PostgresSource::new(config))),
+        SourceConfig::Mysql(config) => Some(Arc::new(MysqlSource::new(config))),
+        SourceConfig::Mongodb(_) => None,
+    }
+}
+
+/// Only PostgreSQL has a slot and a publication, so they are no part of the contract.
+pub fn slot_of(config: &SourceConfig) -> Option<Slot<'_>> {
+    match config {
+        SourceConfig::Postgres(config) => Some(Slot(config)),
+        SourceConfig::Mysql(_) | SourceConfig::Mongodb(_) => None,
+    }
+}
+
+/// Adapts the settings of a temporary reader to `run --dev`, and returns the slot that it needs.
+fn prepare_dev_reader(real: &SourceConfig, reader: &mut SourceConfig) -> Option<DevSlot> {
+    match reader {
+        SourceConfig::Postgres(reader) => return Some(DevSlot::new(slot_of(real)?.0, reader)),
+        // The binlog is the whole server's, and a login must work while the database does not exist.
+        SourceConfig::Mysql(reader) => reader.dsn.database = None,
+        SourceConfig::Mongodb(_) => {}
+    }
+    None
+}
+
+pub fn discover(dsn: &DatabaseDsn) -> BoxFuture<'_, Result<Box<dyn DatabaseDiscovery>, SourceError>> {
+    Box::pin(async move {
+        Ok::<Box<dyn DatabaseDiscovery>, _>(match dsn {
+            DatabaseDsn::Postgres(dsn) => Box::new(Box::pin(PostgresDiscovery::connect(dsn)).await?),
+            DatabaseDsn::Mysql(dsn) => Box::new(Box::pin(MysqlDiscovery::connect(dsn)).await?),
+            DatabaseDsn::Mongodb(dsn) => Box::new(Box::pin(MongodbDiscovery::connect(dsn)).await?),
+        })
+    })
+}
+
+pub fn open_row_sampler(config: &SourceConfig) -> BoxFuture<'_, Result<Box<dyn RowSampler + '_>, SourceError>> {
+    Box::pin(async move { rows_of(config).open_sampler(config).await })
+}
+
+/// Adds the lines of `tailpost check` about the old rows, a refill and the clean-up to those about the database.
+/// `beginning` is `None` if the checkpoint could not be read.
+pub fn check_rows<'a>(
+    pipeline: &'a Pipeline,
+    beginning: Option<&'a PositionOrMarks>,
+    findings: &'a mut Vec<Finding>,
+) -> BoxFuture<'a, ()> {
+    Box::pin(async move {
+        let rows = &*rows_of(&pipeline.source);
+        let saved = beginning.and_then(|beginning| beginning.from.as_ref());
+        let mut of_new_tables = backfill::check_new_tables(rows, pipeline, saved).await;
+        // Only the checkpoint shows which tables are new. Failures stay, so that one run names all missing rights.
+        of_new_tables.retain(|finding| beginning.is_some() || finding.verdict == FindingLevel::Bad);
+        findings.extend(of_new_tables);
+        findings.extend(backfill::check_refill(rows, pipeline, saved, findings).await);
+        if let Some(database) = sql_of(&pipeline.source) {
+            findings.extend(cleanup::check_cleanup(&*database, pipeline).await);
+        }
+    })
+}
+
+/// Also returns the endless task that keeps the notes. `None` if the pipeline has no clean-up.
+pub fn cleanup_of(
+    pipeline: &Pipeline,
+    state_dir: &Path,
+    status: &Arc<PipelineStatus>,
+) -> Option<(CleanupContext, BoxFuture<'static, ()>)> {
+    CleanupContext::new(sql_of(&pipeline.source)?, pipeline, state_dir, status)
+}

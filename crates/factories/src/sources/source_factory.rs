@@ -1,0 +1,170 @@
+//! Makes a pipeline's source for each connection, and runs a backfill or a refill before the log if one is due.
+
+use std::sync::Arc;
+
+use futures_util::future::BoxFuture;
+use tailpost_backfill::{Backfill, BeforeHalt, DecidedRefill, GapResponse, Rows, respond_to_halt};
+use tailpost_config::SourceConfig;
+use tailpost_source::backfill_plan::{BackfillPlan, BackfillPurpose};
+use tailpost_source::contract::{AcceptedGapEnd, StreamRequest};
+use tailpost_source::{
+    LogChannel, PipelineIdentity, RecoveryOverride, SourceError, SourceOptions, TableCoverageReport,
+};
+use tailpost_stores::checkpoints::lock::CheckpointLock;
+
+use super::{Database, rows_of};
+
+/// A source adapter, and the state that it keeps across connections.
+pub struct SourceFactory {
+    source: Box<dyn Database>,
+    rows: Box<dyn Rows>,
+    identity: Arc<PipelineIdentity>,
+    accepted: AcceptedGapEnd,
+    report: TableCoverageReport,
+    backfill: Arc<BackfillPlan>,
+}
+
+impl SourceFactory {
+    pub fn new(identity: PipelineIdentity, source: &SourceConfig, purpose: BackfillPurpose) -> Self {
+        Self {
+            source: super::of(source),
+            rows: rows_of(source),
+            identity: Arc::new(identity),
+            accepted: AcceptedGapEnd::default(),
+            report: TableCoverageReport::default(),
+            backfill: Arc::new(BackfillPlan {
+                source: source.clone(),
+                purpose,
+            }),
+        }
+    }
+
+    /// The source of `run --dev`, whose report outlasts it.
+    pub(super) fn with_report(self, report: TableCoverageReport) -> Self {
+        Self { report, ..self }
+    }
+
+    /// Like [`Self::run`], but returns each error as it is.
+    pub(super) async fn run_without_recovery(
+        &self,
+        options: SourceOptions,
+        log: &mut LogChannel,
+    ) -> Result<(), SourceError> {
+        log.batches.set_outbox_fields(self.backfill.source.outbox_fields());
+        Box::pin(self.backfill_then_stream(options, None, None, &mut None, log)).await
+    }
+
+    pub fn identity(&self) -> &PipelineIdentity {
+        &self.identity
+    }
+
+    /// Runs the source until its connection ends, and goes on after a gap that it may refill.
+    pub fn run<'a>(
+        &'a self,
+        options: SourceOptions,
+        log: &'a mut LogChannel,
+    ) -> BoxFuture<'a, Result<(), SourceError>> {
+        Box::pin(async move {
+            let mut lock = None;
+            let result = self.run_connections(options, &mut lock, log).await;
+            if let Some(lock) = lock {
+                lock.release().await;
+            }
+            result
+        })
+    }
+
+    /// `lock` is for a source whose server has no lock.
+    async fn run_connections(
+        &self,
+        mut options: SourceOptions,
+        lock: &mut Option<CheckpointLock>,
+        log: &mut LogChannel,
+    ) -> Result<(), SourceError> {
+        let source = &self.backfill.source;
+        log.batches.set_outbox_fields(source.outbox_fields());
+        log.batches.records_horizons = !self.identity.is_temporary_reader() && source.events_without_rows().is_none();
+        let mut may_be_stale = log.may_have_stale_checkpoint();
+        let (mut refused, mut refill) = (None::<String>, None::<Box<DecidedRefill>>);
+        loop {
+            let streams = log.source_status.stream_start_count();
+            let after_refill = refill.as_ref().map(|decided| decided.before_next_halt);
+            let mut has_tried_to_pass = refused.is_some() || refill.is_some();
+            let connecting = self.backfill_then_stream(options, refused.as_deref(), refill.take(), lock, log);
+            let Err(error) = Box::pin(connecting).await else {
+                return Ok(());
+            };
+            if log.source_status.stream_start_count() > streams {
+                (options.recovery, options.again) = (RecoveryOverride::Nothing, true);
+                (refused, has_tried_to_pass, may_be_stale) = (None, false, log.may_have_stale_checkpoint());
+                self.identity.note_use_of_flag(log.batches.last_sent_position());
+            }
+            let is_overtaken = may_be_stale && error.fault().may_be_overtaken;
+            if has_tried_to_pass || is_overtaken || log.batches.is_closed() {
+                return Err(self.identity.explain_ways_out(error));
+            }
+            if error.fault().shows_only_in_stream {
+                refused = Some(error.to_string());
+                if options.recovery == RecoveryOverride::AcceptGap {
+                    continue;
+                }
+            }
+            let before = match after_refill {
+                // A refill has one stream of its own.
+                Some(before) if log.source_status.stream_start_count() == streams + 1 => before,
+                _ if options.recovery == RecoveryOverride::RefillFlag => BeforeHalt::Flag,
+                _ => BeforeHalt::Nothing,
+            };
+            let checkpoint = log.batches.last_sent_position();
+            let responding = Box::pin(respond_to_halt(&*self.rows, &self.identity, error, checkpoint, before));
+            let response = tokio::select! {
+                biased; // a stop must not hide an error that needs no look at the rows
+                response = responding => response,
+                () = log.stop.cancelled() => return Ok(()),
+            };
+            match response {
+                GapResponse::Refill(decided) => {
+                    let reads_rest_of_log = decided.reads_rest_of_log;
+                    (options.recovery, refill) = (RecoveryOverride::Refill { reads_rest_of_log }, Some(decided));
+                }
+                GapResponse::Fail(error) => return Err(error),
+            }
+        }
+    }
+
+    /// Runs a backfill or the `refill` if one is due, and then the stream. See [`StreamRequest::refused`].
+    async fn backfill_then_stream(
+        &self,
+        mut options: SourceOptions,
+        refused: Option<&str>,
+        mut refill: Option<Box<DecidedRefill>>,
+        lock: &mut Option<CheckpointLock>,
+        log: &mut LogChannel,
+    ) -> Result<(), SourceError> {
+        loop {
+            let backfill = Backfill::attach_to_log_channel(&self.backfill, options, refill.take(), log);
+            let streaming = async {
+                let request = StreamRequest {
+                    identity: &self.identity,
+                    options,
+                    report: &self.report,
+                    refused,
+                    accepted: &self.accepted,
+                    lock,
+                };
+                let streamed = self.source.stream(request, log).await;
+                log.notify_backfill_of_disconnect();
+                streamed
+            };
+            let (streamed, backfilled) = tokio::join!(streaming, Box::pin(backfill.run(&*self.rows)));
+            if !backfilled.restore_log_channel(log, streamed)? {
+                return Ok(());
+            }
+            if self.backfill.replay_settings().is_some() {
+                log.batches.close();
+                return Ok(());
+            }
+            (options.recovery, options.again) = (RecoveryOverride::Nothing, true);
+        }
+    }
+}

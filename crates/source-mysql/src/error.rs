@@ -1,0 +1,510 @@
+//! The errors of the binlog source, and how to recover from each.
+
+use std::time::Duration;
+
+use tailpost_binlog::events::BinlogError;
+use tailpost_binlog::events::xid::XidError;
+use tailpost_binlog::rows::{PlanError, RowError, TableMapError};
+use tailpost_clients::hosting::DatabaseHosting;
+use tailpost_clients::mysql::MysqlClientError;
+use tailpost_clients::mysql::packet::{MysqlServerError, OR_BY_ROLE};
+use tailpost_core::position::{BinlogCoordinates, MysqlPosition, ServerIdentity};
+use tailpost_source::error::{DatabaseError, Fault, GapKind, REUSED_IDS, RecoveryAction, WaysOut};
+use tailpost_source::ownership::START_OF_OTHER_SERVER;
+use tailpost_source::table_coverage::renamed_outboxes::RowInRenamedOutbox;
+
+use super::connection::endpoint::TriedServer;
+use super::connection::managed;
+
+/// An error of the binlog source. Each message says what was found and what was expected, and gives the remedy if a
+/// person must act.
+#[derive(Debug, thiserror::Error)]
+pub enum MysqlError {
+    #[error(transparent)]
+    Client(#[from] MysqlClientError),
+    #[error("the server is read-only (read_only or innodb_read_only is on), like a replica that has not been promoted")]
+    ReadOnly,
+    #[error("none of the DSN's servers is a writable primary: {}", format_tried_servers(tried))]
+    NoServer { tried: Vec<TriedServer> },
+    #[error(
+        "the server's binlog grows, but only heartbeats arrived for {} s, and no event after {place}: tailpost \
+         reconnects", waited.as_secs()
+    )]
+    NoProgress { place: BinlogCoordinates, waited: Duration },
+    #[error("nothing could be handed over to the sink for {} s, so tailpost closed the database connection until the \
+         in-flight window has room", stalled.as_secs())]
+    Stalled { stalled: Duration },
+    #[error("the binlog has unexpected content at {place}: found {found}, expected {expected}")]
+    Unexpected {
+        found: String,
+        place: BinlogCoordinates,
+        expected: &'static str,
+    },
+    #[error("the server returned `{found}` for {what}: expected {expected}")]
+    Answer {
+        what: &'static str,
+        found: String,
+        expected: &'static str,
+    },
+
+    #[error("the database server is {found}, expected MySQL 8.0 or later, or MariaDB 10.6 or later")]
+    Version { found: String },
+    #[error(
+        "the DSN's user lacks the privilege to replicate (the server says {code}: {message}). Remedy: GRANT \
+         REPLICATION SLAVE ON *.* to the DSN's user{OR_BY_ROLE}"
+    )]
+    MayNotReplicate { code: u16, message: String },
+    #[error("log_bin is off, so the server writes no binlog. Remedy: {}", managed::remedy_for_disabled_binlog(*hosting))]
+    BinlogOff { hosting: DatabaseHosting },
+    #[error(
+        "binlog_storage_engine is `{found}`, and tailpost cannot read a binlog inside a storage engine; expected a \
+         binlog in plain files. Remedy: {}, or read a replica that has a plain binlog",
+        managed::remedy_for_change_needing_restart(*hosting, "unset binlog_storage_engine")
+    )]
+    BinlogInEngine { found: String, hosting: DatabaseHosting },
+    #[error(
+        "binlog_format is `{found}`, expected `ROW`. Remedy: {}; the change applies only to new connections of the \
+         application",
+        managed::remedy_for_global_variable(*hosting, "binlog_format", "'ROW'")
+    )]
+    BinlogFormat { found: String, hosting: DatabaseHosting },
+    #[error(
+        "binlog_row_image is `{found}`, expected `FULL`: the binlog omits columns that an INSERT leaves at their \
+         default, so an outbox event could lack columns. Remedy: {}; the change applies only to new connections of the \
+         application",
+        managed::remedy_for_global_variable(*hosting, "binlog_row_image", "'FULL'")
+    )]
+    RowImage { found: String, hosting: DatabaseHosting },
+
+    #[error(
+        "the source is in use by connection {connection} of the server, which holds the pipeline's lock: waiting \
+         until the lock is free"
+    )]
+    InUse { connection: String },
+    #[error(
+        "connection {connection} of the server holds the pipeline's lock, and may be an older tailpost or another \
+         pipeline with this name, or have another version of the file: waiting until the lock is free. If it is another \
+         pipeline, give one of them another `metadata.name`"
+    )]
+    LockBusy { connection: String },
+    #[error(transparent)]
+    Ownership(#[from] Box<tailpost_source::OwnershipError>),
+    #[error(
+        "the server refuses GET_LOCK ({message}), which tailpost needs so that only one instance of the pipeline \
+         runs. Remedy: {remedy}"
+    )]
+    LockDenied { message: String, remedy: &'static str },
+    #[error("the lock that keeps other instances of the pipeline out was lost: {reason}")]
+    LockLost { reason: String },
+    #[error(
+        "another replica with server_id {server_id} has connected, so the server closed tailpost's connection; \
+         expected a unique server_id for each replica. Remedy: set another `server_id` in spec.source.config"
+    )]
+    DuplicateServerId { server_id: u32 },
+    #[error(
+        "the server has purged binlog files that tailpost still needs: {detail}. The saved position is {saved}; the \
+         oldest position on the server is {oldest}. Remedy: {}",
+        self.ways_out()
+    )]
+    Purged {
+        hosting: DatabaseHosting,
+        saved: Box<MysqlPosition>,
+        oldest: String,
+        detail: String,
+    },
+    #[error(
+        "the position {saved} includes transactions that the server does not have ({missing}): the server lost them, \
+         was restored from a backup, or is a different server. Remedy: {}",
+        self.ways_out()
+    )]
+    Ahead { saved: Box<MysqlPosition>, missing: String },
+    #[error(
+        "the DSN leads to a different server: found {found}, but the checkpoint refers to binlog files of {saved}, \
+         which this server does not have. Remedy: {}",
+        self.ways_out()
+    )]
+    OtherServer {
+        found: ServerIdentity,
+        saved: ServerIdentity,
+    },
+    #[error(
+        "the checkpoint uses {saved}, but the server {found}. Remedy: {}",
+        self.ways_out()
+    )]
+    OtherKind { saved: &'static str, found: &'static str },
+    #[error("the start position is a {given}, but the server {found}. Remedy: if {START_OF_OTHER_SERVER}")]
+    StartKind { given: &'static str, found: &'static str },
+    #[error(
+        "the start position is after the GTIDs {start}, but the server lacks {missing}: {reason}. If \
+         {START_OF_OTHER_SERVER}"
+    )]
+    StartMissing {
+        start: String,
+        missing: String,
+        reason: &'static str,
+    },
+    #[error(
+        "the start position {place} is not the start of a binlog event (the server says {code}: {message}). Remedy: \
+         find a valid position with SHOW BINLOG EVENTS or mysqlbinlog. If {START_OF_OTHER_SERVER}"
+    )]
+    StartInside {
+        place: BinlogCoordinates,
+        code: u16,
+        message: String,
+    },
+    #[error(
+        "the start position is {place}, which the server does not have; its binlog goes from {oldest} to {newest}. \
+         Remedy: name a position in that range. If {START_OF_OTHER_SERVER}"
+    )]
+    StartPlace {
+        place: BinlogCoordinates,
+        oldest: BinlogCoordinates,
+        newest: BinlogCoordinates,
+    },
+    #[error(
+        "the position {place} is beyond 4 GiB in its binlog file, and the replication protocol cannot start there. \
+         Remedy: {}",
+        self.ways_out()
+    )]
+    BeyondProtocol { place: BinlogCoordinates },
+
+    #[error("cannot decode the binlog at {place}")]
+    Binlog {
+        place: BinlogCoordinates,
+        source: Box<BinlogError>,
+    },
+    #[error("cannot decode the TABLE_MAP event at {place}")]
+    TableMap {
+        place: BinlogCoordinates,
+        source: TableMapError,
+    },
+    #[error("cannot read the XA transaction id at {place}")]
+    Xid { place: BinlogCoordinates, source: XidError },
+    #[error("cannot decode the rows of table `{table}` at {place}")]
+    Plan {
+        table: String,
+        place: BinlogCoordinates,
+        source: Box<PlanError>,
+    },
+    #[error("cannot decode a row of `{table}` in transaction {transaction}, which ends at or after {place}")]
+    Row {
+        table: String,
+        transaction: String,
+        place: BinlogCoordinates,
+        source: Box<RowError>,
+    },
+    #[error(
+        "`{verb}` on table `{table}` was written to the binlog as a statement, at {place}, so tailpost cannot read \
+         its rows. A session or the server has binlog_format = STATEMENT or MIXED. Remedy: {}",
+        self.ways_out()
+    )]
+    StatementForm {
+        verb: String,
+        table: String,
+        place: BinlogCoordinates,
+        transaction: String,
+    },
+    #[error(
+        "a row of `{table}` at {place} came without its column `{column}`: a connection of the application, or the \
+         server, has a binlog_row_image other than FULL. Remedy: {}",
+        self.ways_out()
+    )]
+    RowIncomplete {
+        table: String,
+        column: String,
+        place: BinlogCoordinates,
+    },
+    #[error(
+        "an update of `{table}` in transaction {transaction}, at {place}, changed a part of the JSON document \
+         `{column}`, and the binlog has only that part: a connection of the application, or the server, has \
+         PARTIAL_JSON in binlog_row_value_options. Remedy: {}",
+        self.ways_out()
+    )]
+    PartialUpdate {
+        table: String,
+        column: String,
+        place: BinlogCoordinates,
+        transaction: String,
+    },
+    #[error(
+        "key column `{column}` of `{table}` at {place} is not in the database any more as it was when the row was \
+         written, or the DSN's user may not see the column. The binlog does not say whether its {bytes} bytes are a \
+         UUID, INET4, INET6 or BINARY value, so the format of the record's key could change. Remedy: {}",
+        self.ways_out()
+    )]
+    KeyForm {
+        table: String,
+        column: String,
+        bytes: u16,
+        place: BinlogCoordinates,
+    },
+    #[error(
+        "key column `{column}` of `{table}` at {place} is `{now}` in the database, but was `{before}` when it was \
+         last read, so the format of the record's key would change. Remedy: if rows from before the type change may \
+         still be unread, restore the column's old type until tailpost has read up to that change. After that, or if \
+         you want the new format from this position on, start again: tailpost then uses the type that the column has \
+         in the database"
+    )]
+    KeyRetyped {
+        table: String,
+        column: String,
+        before: String,
+        now: String,
+        place: BinlogCoordinates,
+    },
+    #[error(
+        "the binlog has no column names for `{table}`, and the DSN's user may not see the table's columns. Remedy: \
+         GRANT SELECT ON {table} to the DSN's user{OR_BY_ROLE}"
+    )]
+    ColumnsHidden { table: String },
+    #[error(
+        "the binlog has no column names, and tailpost would have to follow more than {limit} DDL statements to find \
+         them. Remedy: start at a later binlog position, and set binlog_row_metadata = FULL"
+    )]
+    TooMuchDdl { limit: usize },
+    #[error(
+        "the server's binlog is not the one that the position {saved} was saved in: {evidence}. The binlog was \
+         reset, or the server was rebuilt, restored or replaced, so the events after that position in the old binlog \
+         are missing. Remedy: {}",
+        self.ways_out()
+    )]
+    OtherLog {
+        saved: Box<MysqlPosition>,
+        evidence: String,
+    },
+    #[error(
+        "the server is node `{node}` of a Galera cluster, whose nodes share neither binlog positions nor locks, so tailpost cannot move between them. Remedy: set `galera_node: {node}` in spec.source.config to read this one node only"
+    )]
+    Galera { node: String },
+    #[error(
+        "the server is {found}, expected the Galera node `{expected}` (galera_node): waiting until the DSN leads to \
+         that node. Remedy: if `galera_node` was written for another cluster, change or remove it"
+    )]
+    OtherNode { found: String, expected: String },
+    #[error(
+        "transaction {transaction} rolled back rows at {place}, but {events} of its events are published already, \
+         because the transaction is too large to buffer. Remedy: {}",
+        self.ways_out()
+    )]
+    RolledBack {
+        transaction: String,
+        place: BinlogCoordinates,
+        events: u64,
+    },
+    #[error(
+        "XA transaction {xid} and the other prepared XA transactions together hold more than {limit} bytes of \
+         events, which is the most that tailpost buffers. Remedy: {}",
+        self.ways_out()
+    )]
+    XaTooLarge { xid: String, limit: usize },
+    #[error(transparent)]
+    RenamedOutbox(#[from] RowInRenamedOutbox),
+    #[error(
+        "the server wrote an incident event into its binlog at {place}: `{message}`; changes may be missing from the \
+         binlog. Remedy: {}",
+        self.ways_out()
+    )]
+    Incident { place: BinlogCoordinates, message: String },
+    #[error(
+        "transaction {transaction} has rows at {place} that the server split into fragments (PARTIAL_ROW_DATA), \
+         which tailpost cannot read. Remedy: {}",
+        self.ways_out()
+    )]
+    Fragments {
+        place: BinlogCoordinates,
+        transaction: String,
+    },
+}
+
+impl MysqlError {
+    pub(crate) fn from_server_error(action: &'static str, source: MysqlServerError) -> Self {
+        MysqlClientError::from_server_error(action, source).into()
+    }
+
+    /// `None` unless the server has answered with an error.
+    pub(crate) fn server_code(&self) -> Option<u16> {
+        match self {
+            Self::Client(MysqlClientError::Server { source, .. }) => Some(source.code),
+            _ => None,
+        }
+    }
+
+    pub(crate) fn recovery_action(&self) -> RecoveryAction {
+        self.fault().action
+    }
+}
+
+impl DatabaseError for MysqlError {
+    #[deny(clippy::wildcard_enum_match_arm)]
+    fn fault(&self) -> Fault {
+        match self {
+            Self::Client(error) => Fault {
+                is_table_denied: matches!(self.server_code(), Some(1142 | 1143)),
+                ..Fault::retry_if(error.is_transient())
+                    .of_setup()
+                    .denied_if(error.is_auth_or_tls_failure())
+            },
+            Self::NoServer { tried } => {
+                let faults = || tried.iter().map(|tried| tried.error.fault());
+                Fault {
+                    is_setup: faults().all(|fault| fault.is_setup),
+                    is_access_denied: faults().any(|fault| fault.is_access_denied),
+                    ..Fault::retry_if(faults().any(|fault| fault.action != RecoveryAction::Halt))
+                }
+            }
+            Self::ReadOnly | Self::OtherNode { .. } | Self::NoProgress { .. } => Fault::RETRY,
+            Self::Stalled { .. } => Fault::new(RecoveryAction::RetryWhenThereIsRoom),
+            Self::LockLost { .. } => Fault::RETRY.maybe_overtaken(),
+            Self::InUse { .. } => Fault::new(RecoveryAction::StandBy).maybe_overtaken(),
+            Self::LockBusy { .. } => Fault::new(RecoveryAction::WaitForReader).maybe_overtaken(),
+            Self::Purged { .. } => Fault::gap(GapKind::LostLog),
+            Self::Ahead { .. } | Self::OtherServer { .. } | Self::OtherKind { .. } | Self::OtherLog { .. } => {
+                Fault::gap(GapKind::OtherLog)
+            }
+            Self::RenamedOutbox(_) => RowInRenamedOutbox::FAULT,
+            Self::StatementForm { .. }
+            | Self::RowIncomplete { .. }
+            | Self::PartialUpdate { .. }
+            | Self::KeyForm { .. }
+            | Self::RolledBack { .. }
+            | Self::XaTooLarge { .. }
+            | Self::Incident { .. }
+            | Self::Fragments { .. }
+            | Self::BeyondProtocol { .. } => Fault::HALT,
+            Self::Ownership(error) => error.fault(),
+            Self::MayNotReplicate { .. } | Self::ColumnsHidden { .. } => Fault::HALT.of_setup().denied_if(true),
+            Self::Answer { .. }
+            | Self::Version { .. }
+            | Self::BinlogOff { .. }
+            | Self::BinlogInEngine { .. }
+            | Self::BinlogFormat { .. }
+            | Self::RowImage { .. }
+            | Self::LockDenied { .. }
+            | Self::DuplicateServerId { .. }
+            | Self::Galera { .. } => Fault::HALT.of_setup(),
+            Self::Unexpected { .. }
+            | Self::StartKind { .. }
+            | Self::StartMissing { .. }
+            | Self::StartInside { .. }
+            | Self::StartPlace { .. }
+            | Self::Binlog { .. }
+            | Self::TableMap { .. }
+            | Self::Xid { .. }
+            | Self::Plan { .. }
+            | Self::Row { .. }
+            | Self::KeyRetyped { .. }
+            | Self::TooMuchDdl { .. } => Fault::HALT,
+        }
+    }
+
+    fn ways_out(&self) -> WaysOut {
+        let ways = WaysOut::default();
+        match self {
+            Self::Ownership(error) => error.ways_out(),
+            Self::Purged { hosting, .. } => ways
+                .with_advice("with GTIDs, point the DSN at a replica that still has these transactions")
+                .with_accept_gap(
+                    "otherwise start once with --accept-gap to continue from the oldest position; the events in \
+                     between are lost",
+                )
+                .with_advice(format!(
+                    "for the future, {}",
+                    managed::remedy_for_short_retention(*hosting)
+                )),
+            Self::Ahead { .. } => ways
+                .with_advice("point the DSN at the right server")
+                .with_accept_gap(
+                    "or start once with --accept-gap to continue with the transactions that this server has; the \
+                     events in files that it has purged are lost",
+                )
+                .with_advice(REUSED_IDS),
+            Self::OtherServer { .. } => ways.with_advice("point the DSN at the right server").with_accept_gap(
+                "or start once with --accept-gap to continue from this server's oldest binlog file; the events \
+                 in files that it has purged are lost",
+            ),
+            Self::OtherKind { .. } => ways
+                .with_advice("undo the change of the server or its settings")
+                .with_accept_gap(
+                    "or start once with --accept-gap to continue from the server's oldest binlog file; the events in \
+                     files that it has purged are lost",
+                ),
+            Self::BeyondProtocol { .. } => ways
+                .with_from_slot(
+                    "set `start` to the beginning of that file and start once with --from-slot, which sends the \
+                     file's events again",
+                )
+                .with_accept_gap(
+                    "or run FLUSH BINARY LOGS on the server, then start once with --accept-gap to continue from the \
+                     next file; the events in the rest of this file are lost",
+                )
+                .with_advice("for the future, turn GTIDs on (gtid_mode)"),
+            Self::StatementForm { transaction, .. } => ways
+                .with_advice(format!(
+                    "set binlog_format to ROW, and send the changes of transaction {transaction} in that table by \
+                     hand"
+                ))
+                .with_accept_gap(
+                    "then start once with --accept-gap, which skips all such statements that are in the binlog at \
+                     that time",
+                ),
+            Self::RowIncomplete { .. } => ways
+                .with_advice("set binlog_row_image to FULL, and send the row's event by hand")
+                .with_accept_gap(
+                    "then start once with --accept-gap, which skips all such rows that are in the binlog at that \
+                     time",
+                ),
+            Self::PartialUpdate { .. } => ways
+                .with_advice("unset that option, and send the current values of the affected rows by hand")
+                .with_accept_gap(
+                    "then start once with --accept-gap, which skips all such updates that are in the binlog at that \
+                     time",
+                ),
+            Self::KeyForm { .. } => ways
+                .with_advice(
+                    "GRANT SELECT on the table, if that privilege is missing. Otherwise restore the column's old \
+                     name and type until tailpost has read up to the ALTER TABLE",
+                )
+                .with_accept_gap(
+                    "or start once with --accept-gap, which publishes such keys as bytes (`\\x…`) for all rows that \
+                     are in the binlog at that time",
+                ),
+            Self::OtherLog { .. } => ways
+                .with_advice("point the DSN at the right server")
+                .with_accept_gap(
+                    "or start once with --accept-gap to publish all events that this server's binlog has; the events \
+                     in files that it has purged are lost",
+                )
+                .with_advice(REUSED_IDS),
+            Self::RolledBack { .. } => ways
+                .with_accept_gap(
+                    "check which events were published, then start once with --accept-gap to continue after the \
+                     transaction",
+                )
+                .with_advice("do not write to non-transactional tables in such large transactions"),
+            Self::RenamedOutbox(error) => error.ways_out(),
+            Self::XaTooLarge { .. } => ways
+                .with_accept_gap(
+                    "send this transaction's events by hand, then start once with --accept-gap to skip its rows",
+                )
+                .with_advice("for the future, use smaller XA transactions"),
+            Self::Incident { .. } => {
+                ways.with_accept_gap("check which changes were lost, then start once with --accept-gap")
+            }
+            Self::Fragments { .. } => ways
+                .with_advice(
+                    "raise binlog_row_event_fragment_threshold above the size of the largest row. If the rows belong \
+                     to this pipeline, send them by hand",
+                )
+                .with_accept_gap(
+                    "then start once with --accept-gap, which skips all such rows that are in the binlog at that \
+                     time",
+                ),
+            _ => ways,
+        }
+    }
+}
+
+fn format_tried_servers(tried: &[TriedServer]) -> String {
+    let texts: Vec<String> = tried.iter().map(TriedServer::to_string).collect();
+    texts.join("; ")
+}

@@ -1,0 +1,72 @@
+//! A binlog keeps nothing of its readers. The server shows only whether the pipeline runs, and whose the checkpoint is.
+
+use tailpost_config::MysqlSourceConfig;
+use tailpost_source::RecoveryOverride;
+use tailpost_source::contract::{DatabaseLeftovers, OwnershipEvidence};
+
+use super::MysqlError;
+use super::connection::endpoint::MysqlEndpoint;
+use super::monitor::lock::PipelineLock;
+use super::start::ownership::BinlogOwnershipCheck;
+
+pub(crate) async fn find_objects_to_remove(
+    config: &MysqlSourceConfig,
+    evidence: OwnershipEvidence<'_>,
+) -> Result<DatabaseLeftovers, MysqlError> {
+    let OwnershipEvidence { identity, saved, .. } = evidence;
+    let (endpoint, mut client) =
+        MysqlEndpoint::connect_to_first_usable(&config.dsn, config.galera_node.as_deref()).await?;
+    if let Some(saved) = saved {
+        let ownership = BinlogOwnershipCheck {
+            identity,
+            endpoint: &endpoint,
+        };
+        ownership
+            .reject_other_pipelines_checkpoint(&mut client, saved.clone(), RecoveryOverride::Nothing)
+            .await?;
+    }
+    let holder = PipelineLock::for_pipeline(identity).query_holder(&mut client).await?;
+    client.close().await;
+    let successor = find_new_name_of_renamed_pipeline(evidence);
+    let unchecked = match successor {
+        Some(name) => {
+            format!("whether pipeline `{name}`, which has taken this checkpoint over, has sent the later events")
+        }
+        None => "whether open or prepared transactions have written events".to_owned(),
+    };
+    Ok(DatabaseLeftovers {
+        found: Vec::new(),
+        reader: holder.map(|(connection, _)| format!("connection {connection} holds its lock")),
+        may_hold_events: successor.is_none(),
+        doubt: evidence.describe_deselected_patterns(),
+        unchecked: Vec::from_iter(saved.map(|_| unchecked)),
+    })
+}
+
+/// The new name of a renamed pipeline that has read further since. An import keeps the time of the first run.
+fn find_new_name_of_renamed_pipeline(evidence: OwnershipEvidence<'_>) -> Option<&str> {
+    let saved = evidence.saved?;
+    let own = saved.reader_identity()?;
+    let started_us = own
+        .history
+        .first_run
+        .as_ref()
+        .map(|run| run.started_us)
+        .filter(|time| *time > 0)?;
+    let successor = evidence.marks.iter().find(|mark| {
+        mark.pipeline != evidence.identity.name()
+            && mark
+                .position()
+                .is_some_and(|position| position.log_coordinates() > saved.log_coordinates())
+            && mark.read_by.as_ref().is_some_and(|other| {
+                other
+                    .history
+                    .first_run
+                    .as_ref()
+                    .is_some_and(|run| run.started_us == started_us)
+                    && other.file.sends_to_all_destinations_of(&own.file)
+                    && own.file.selected.difference(&other.file.selected).is_empty()
+            })
+    });
+    successor.map(|mark| mark.pipeline.as_str())
+}

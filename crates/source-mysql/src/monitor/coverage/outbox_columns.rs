@@ -1,0 +1,69 @@
+//! Reads the columns of an outbox table, and compares them with the pipeline file.
+
+use tailpost_config::{ColumnProblem, OutboxFields, OutboxTable, Severity, UnsuitableColumn};
+use tailpost_core::row::NameCase;
+
+use super::ListedTable;
+use crate::connection::catalog::{CatalogQuery, CatalogRows};
+use crate::history::schema::quoted_table_name;
+
+/// A hash can fill a BINARY column of up to this many bytes. The values of a longer column are padded.
+const LONGEST_HASH_BYTES: u32 = 64;
+
+pub(super) const COLUMNS: CatalogQuery = CatalogQuery {
+    action: "list the columns of an outbox table",
+    cells: "COLUMN_NAME, IF(DATA_TYPE = 'binary', CHARACTER_OCTET_LENGTH, 0), IF(IS_NULLABLE = 'NO', 'NOT NULL', 'NULL')",
+    view: "COLUMNS",
+    rest: "ORDER BY ORDINAL_POSITION",
+};
+
+/// `rows` is the table's answer to [`COLUMNS`].
+pub(super) fn find_column_problems(
+    rows: CatalogRows,
+    fields: &OutboxFields,
+    name_case: NameCase,
+    table: &ListedTable,
+) -> Vec<ColumnProblem> {
+    let schema = &table.schema;
+    let name = &table.name;
+    let mut columns = Vec::new();
+    let mut unsuitable = Vec::new();
+    for row in rows {
+        let [Some(column), Some(fixed_bytes), Some(nullability)] = &row[..] else {
+            continue;
+        };
+        let padded_bytes = fixed_bytes.parse().ok().filter(|bytes| *bytes > LONGEST_HASH_BYTES);
+        unsuitable.extend(padded_bytes.map(|bytes| zero_padded_column_warning(table, column, bytes, nullability)));
+        columns.push(column.clone());
+    }
+    // A table without columns was dropped just after it was listed.
+    if columns.is_empty() {
+        return Vec::new();
+    }
+    fields.column_problems(OutboxTable {
+        schema,
+        name,
+        name_case,
+        columns: &columns,
+        unlogged: &[],
+        unsuitable: &unsuitable,
+    })
+}
+
+fn zero_padded_column_warning(table: &ListedTable, name: &str, bytes: u32, nullability: &str) -> UnsuitableColumn {
+    let table = quoted_table_name(&table.full_name());
+    let column = format!("`{}`", name.replace('`', "``"));
+    UnsuitableColumn {
+        name: name.to_owned(),
+        severity: Severity::Warning,
+        // The UPDATE cuts off only zeros, so the last statement fails if a value is longer than a UUID.
+        description: format!(
+            "of type BINARY({bytes}), which the server pads with zeros, so a key or an id from it has {} hexadecimal \
+             digits. Remedy: if it holds the UUIDs of Hibernate 5, and keys and ids may change, run ALTER TABLE \
+             {table} MODIFY {column} VARBINARY({bytes}) {nullability}; UPDATE {table} SET {column} = LEFT({column}, 16) \
+             WHERE {column} = RPAD(LEFT({column}, 16), {bytes}, X'00'); ALTER TABLE {table} MODIFY {column} BINARY(16) \
+             {nullability}",
+            u64::from(bytes) * 2
+        ),
+    }
+}

@@ -1,0 +1,4 @@
+//! Parses the SQL statements in the binlog. Does no I/O.
+
+pub(crate) mod ddl;
+pub(crate) mod statement;

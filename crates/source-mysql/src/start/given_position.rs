@@ -1,0 +1,81 @@
+//! Converts a start point that the user gave into a position in the server's binlog.
+
+use std::time::{Duration, SystemTime};
+
+use jiff::Timestamp;
+use tailpost_config as config;
+use tailpost_config::MysqlStart;
+use tailpost_core::position::{BinlogCoordinates, MysqlPosition};
+use tailpost_source::RecoveryOverride;
+
+use super::setup::plan_start;
+use crate::connection::endpoint::MysqlEndpoint;
+use crate::connection::server::{Flavor, MysqlServerInfo, query_gtids_at, require_event_start_at_offset};
+use crate::error::MysqlError;
+use crate::history::log_reader::LogReader;
+
+/// Returns the binlog position for the given GTIDs, or for the given file and offset, on the DSN's server.
+///
+/// # Errors
+/// Fails if the server cannot be queried or its binlog has no such position.
+pub(crate) async fn resolve_start_position(
+    config: &config::MysqlSourceConfig,
+    start: MysqlStart,
+) -> Result<MysqlPosition, MysqlError> {
+    let (_, mut client) = MysqlEndpoint::connect_to_first_usable(&config.dsn, config.galera_node.as_deref()).await?;
+    let facts = MysqlServerInfo::query(&mut client).await?;
+    let place = match &start {
+        MysqlStart::File { file, position } => Some(BinlogCoordinates {
+            file: file.as_str().into(),
+            pos: *position,
+        }),
+        _ => None,
+    };
+    let gtids = match (&place, facts.flavor) {
+        (Some(place), Flavor::Mariadb) => query_gtids_at(&mut client, place).await?,
+        _ => None,
+    };
+    let plan = plan_start(None, &facts, &start, gtids.as_ref(), RecoveryOverride::Nothing, None)?;
+    if let (Some(place), Flavor::Mysql) = (place, facts.flavor) {
+        require_event_start_at_offset(&mut client, place).await?;
+    }
+    Ok(plan.position)
+}
+
+/// Finds the last binlog file that was begun before `time`, or else the oldest. Returns its name and when it was begun.
+///
+/// # Errors
+/// Fails if the server's binlog cannot be read.
+pub(crate) async fn find_binlog_file_at_time(
+    config: &config::MysqlSourceConfig,
+    time: SystemTime,
+) -> Result<(String, Timestamp), MysqlError> {
+    let (endpoint, mut client) =
+        MysqlEndpoint::connect_to_first_usable(&config.dsn, config.galera_node.as_deref()).await?;
+    let facts = MysqlServerInfo::query(&mut client).await?;
+    // The rows of an XA transaction may be in any file before that of its commit.
+    let runs_xa = crate::connection::server::has_run_xa_transactions(&mut client).await?;
+    client.close().await;
+    let mut found = facts.binlog_start();
+    let mut later = facts.files.get(1..).filter(|_| !runs_xa).unwrap_or_default();
+    while let Some(middle) = later.get(later.len() / 2) {
+        // A file's time has no fraction, so the file before it can have events of the same second.
+        let begun = read_file_start_time(&endpoint, middle).await?;
+        if SystemTime::try_from(begun).is_ok_and(|begun| begun + Duration::from_secs(1) <= time) {
+            (found, later) = (middle.clone(), &later[later.len() / 2 + 1..]);
+        } else {
+            later = &later[..later.len() / 2];
+        }
+    }
+    Ok((found.file.to_string(), read_file_start_time(&endpoint, &found).await?))
+}
+
+async fn read_file_start_time(endpoint: &MysqlEndpoint, file: &BinlogCoordinates) -> Result<Timestamp, MysqlError> {
+    let start = BinlogCoordinates {
+        pos: BinlogCoordinates::FILE_START,
+        ..file.clone()
+    };
+    let first = LogReader::open_at(endpoint, &start).await?.next_event().await?;
+    let seconds = first.map_or(0, |(header, _)| header.timestamp);
+    Ok(Timestamp::from_second(seconds.into()).unwrap_or(Timestamp::UNIX_EPOCH))
+}

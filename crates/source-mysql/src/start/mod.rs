@@ -1,0 +1,8 @@
+//! The checks and decisions before a binlog stream starts.
+
+mod binlog_comparison;
+pub(crate) mod binlog_mismatch;
+pub(crate) mod given_position;
+pub(crate) mod ownership;
+pub(crate) mod session;
+pub(crate) mod setup;

@@ -1,0 +1,78 @@
+//! Recognises an outbox that was renamed while the pipeline was not connected.
+//!
+//! The log has no DDL, and the catalog has no old names. So the checkpoint keeps the outboxes' OIDs. Nothing
+//! shows whether another table has taken the old name, so a row always halts the pipeline.
+
+use std::collections::{BTreeSet, HashMap};
+
+use tailpost_core::position::Lsn;
+use tailpost_core::row::Table;
+use tailpost_source::table_coverage::renamed_outboxes::{RowInRenamedOutbox, warn_former_outbox_is_not_published};
+
+/// The most tables that are remembered after they have left the selection. The oldest table is forgotten first.
+const MOST_FORMER_OUTBOXES: usize = 1000;
+
+/// The OIDs for the next checkpoint. A dropped table stays, because the log may still have its rows.
+pub(crate) fn outbox_ids_to_remember(saved: &BTreeSet<u32>, selected: &BTreeSet<u32>) -> BTreeSet<u32> {
+    let former = saved.iter().rev().filter(|id| !selected.contains(id));
+    former.take(MOST_FORMER_OUTBOXES).chain(selected).copied().collect()
+}
+
+/// The outboxes of the checkpoint from which a stream starts.
+#[derive(Debug, Default)]
+pub(crate) struct EarlierOutboxes {
+    /// For each OID, the LSN from which the table is known to be selected; `None` if it is not selected now.
+    selected_since: HashMap<u32, Option<Lsn>>,
+    /// The OIDs of the tables whose rows this stream skips for the operator.
+    given_up: BTreeSet<u32>,
+    /// While `--accept-gap` is unused: the end of the log at the start. Only an earlier row can have caused a halt.
+    may_give_up_before: Option<Lsn>,
+}
+
+impl EarlierOutboxes {
+    /// `given_up` is `None` without `--accept-gap`. If it is empty, the flag covers the first table that has a row.
+    pub(crate) fn new(
+        saved: &BTreeSet<u32>,
+        selected: &BTreeSet<u32>,
+        log_end: Lsn,
+        given_up: Option<BTreeSet<u32>>,
+    ) -> Self {
+        Self {
+            selected_since: saved
+                .iter()
+                .chain(given_up.iter().flatten())
+                .map(|id| (*id, selected.contains(id).then_some(log_end)))
+                .collect(),
+            may_give_up_before: given_up.as_ref().is_some_and(BTreeSet::is_empty).then_some(log_end),
+            given_up: given_up.unwrap_or_default(),
+        }
+    }
+
+    /// Judges an INSERT under a name that is not selected. Returns that name if the row is in an accepted gap.
+    ///
+    /// # Errors
+    /// The table was an outbox, and no operator has given its rows up.
+    pub(super) fn reject_or_skip_former_outbox_row(
+        &mut self,
+        id: u32,
+        table: &Table,
+        lsn: Lsn,
+    ) -> Result<Option<String>, RowInRenamedOutbox> {
+        if !self
+            .selected_since
+            .get(&id)
+            .is_some_and(|since| since.is_none_or(|since| lsn < since))
+        {
+            return Ok(None);
+        }
+        let table = format!("{}.{}", table.schema, table.name);
+        if self.may_give_up_before.take_if(|end| lsn < *end).is_some() {
+            self.given_up.insert(id);
+            warn_former_outbox_is_not_published(&table);
+        }
+        if !self.given_up.contains(&id) {
+            return Err(RowInRenamedOutbox { table });
+        }
+        Ok(Some(table))
+    }
+}

@@ -1,0 +1,73 @@
+//! Warns about messages that the application has probably written by mistake.
+
+use std::collections::HashSet;
+use std::mem;
+
+use tailpost_core::report::error_text::one_line_excerpt;
+use tailpost_source::select::ChangeSelector;
+
+/// The maximum number of prefixes to warn about. An application that keeps inventing prefixes must not fill the memory
+/// or the log.
+const MAX_PREFIXES: usize = 100;
+const MAX_SHOWN_CHARACTERS: usize = 200;
+
+/// The mistakes that a stream has already warned about.
+#[derive(Debug, Default)]
+pub(super) struct MessageMistakeWarnings {
+    near_prefixes: HashSet<String>,
+    has_non_transactional: bool,
+}
+
+impl MessageMistakeWarnings {
+    /// Warns once for each prefix that is nearly a selected one.
+    #[cold]
+    pub(super) fn warn_of_similar_prefix(&mut self, prefix: &str, selector: &ChangeSelector) {
+        if self.near_prefixes.len() >= MAX_PREFIXES {
+            return;
+        }
+        let Some(selected) = selector.nearly_matching_pattern(prefix) else {
+            return;
+        };
+        // A space at either end can be the whole mistake.
+        let prefix: String = prefix.chars().take(MAX_SHOWN_CHARACTERS).collect();
+        if self.near_prefixes.insert(prefix.clone()) {
+            tracing::warn!(
+                prefix,
+                selected = selected.as_str(),
+                "messages are skipped because their prefix is not selected, but it is nearly a selected one. Remedy: \
+                 if they are events of this pipeline, add the prefix to `outbox.prefixes` or correct the application"
+            );
+        }
+    }
+
+    /// Warns about the first selected message that is not part of a transaction.
+    #[cold]
+    pub(super) fn warn_of_non_transactional(&mut self, prefix: &str) {
+        if !mem::replace(&mut self.has_non_transactional, true) {
+            tracing::warn!(
+                prefix = one_line_excerpt(prefix.as_bytes()),
+                "the application writes non-transactional messages, which are published even if their transaction \
+                 rolls back. Remedy: pass `true` as the first argument of pg_logical_emit_message"
+            );
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tailpost_config::PrefixPattern;
+
+    use super::*;
+
+    #[test]
+    fn the_prefixes_remembered_for_typo_warnings_are_limited_in_number_and_length() {
+        let selector =
+            ChangeSelector::from_patterns(vec![PrefixPattern::parse("outbox").unwrap()], Vec::new(), Vec::new());
+        let mut mistakes = MessageMistakeWarnings::default();
+        for number in 0..1000 {
+            mistakes.warn_of_similar_prefix(&format!("outbox.{number}{}", "x".repeat(1000)), &selector);
+        }
+        assert_eq!(mistakes.near_prefixes.len(), MAX_PREFIXES);
+        assert!(mistakes.near_prefixes.iter().all(|prefix| prefix.len() < 400));
+    }
+}

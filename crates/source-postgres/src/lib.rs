@@ -1,0 +1,164 @@
+//! PostgreSQL 14 and later, by logical replication with pgoutput.
+
+mod adapter;
+mod admin_sql;
+mod assemble;
+#[cfg(feature = "bench")]
+pub mod bench;
+mod connection;
+pub mod dev_slot;
+pub mod discovery;
+mod error;
+mod leftovers;
+mod monitor;
+mod moving_rows;
+mod open_writers;
+mod pgoutput;
+mod preflight;
+mod publication;
+mod slot;
+mod start;
+mod stream;
+mod table_access;
+#[cfg(test)]
+mod tests;
+
+use std::sync::Arc;
+
+pub use adapter::{PostgresSource, inherit_last_event_end_lsn};
+use assemble::PgoutputAssembler;
+pub use error::PostgresError;
+pub use monitor::replay_slot::ReplaySlot;
+use monitor::{PostgresMonitor, PostgresObservation, StreamState};
+pub use publication::temporary::TemporaryPublication;
+pub use slot::{Slot, create_temporary_publication};
+use start::session::{PostgresConnection, StreamStart};
+use stream::{WalStream, WalStreamOptions};
+use tailpost_config as config;
+use tailpost_core::position::Position;
+use tailpost_source::select::ChangeSelector;
+use tailpost_source::table_coverage::renamed_outboxes::RenamedRowPolicy;
+use tailpost_source::{LogChannel, PipelineIdentity, SourceError, SourceOptions, TableCoverageReport};
+use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::AbortOnDropHandle;
+use tracing::Instrument;
+
+/// The oldest supported version, as `server_version_num`. pgoutput sends logical messages since PostgreSQL 14.
+const OLDEST_VERSION: u32 = 140_000;
+
+/// Reads a replication slot over one connection.
+#[derive(Debug)]
+struct SlotReader {
+    config: Arc<config::PostgresSourceConfig>,
+    identity: Arc<PipelineIdentity>,
+    options: SourceOptions,
+    report: TableCoverageReport,
+    /// Why an earlier stream did not recognise the log; `None` if none has refused it.
+    refused: Option<String>,
+}
+
+impl SlotReader {
+    async fn stream_wal(&self, log: &mut LogChannel) -> Result<(), SourceError> {
+        let selector = ChangeSelector::for_postgres(&self.config);
+        let stop = log.stop.clone();
+        let session = tokio::select! {
+            biased; // a stop ends a connection attempt, which has handed over nothing yet
+            () = stop.cancelled() => return Ok(()),
+            session = Box::pin(start::session::open_wal_stream(self, &selector, log)) => session?,
+        };
+        let PostgresConnection {
+            control,
+            link,
+            starter,
+            database,
+            log_end,
+            start,
+        } = session;
+        let StreamStart {
+            position,
+            recovery,
+            gap,
+            left_out,
+            is_against_start,
+            facts,
+        } = start;
+        tracing::info!(
+            server = starter.endpoint.address(),
+            slot = self.config.slot,
+            position = %position,
+            pid = link.pid(),
+            "streaming"
+        );
+        if let Some(gap) = gap.filter(|_| !recovery.is_refill()) {
+            tracing::warn!(
+                gap,
+                position = %position,
+                "a gap was accepted by the operator; events before this position may be missing"
+            );
+            log.source_status.record_accepted_gap();
+        }
+        log.source_status.set_starting();
+        let is_diverted = log.begin_stream_or_divert_to_backfill(&Position::Postgres(position.clone()), recovery);
+        let horizons = log.batches.horizon_watch();
+        if self.options.once {
+            // The stream may end before the monitor's first report.
+            monitor::horizon::report_open_transactions(&control, horizons.as_ref()).await?;
+        }
+        let (observed_sender, observed) = watch::channel(PostgresObservation::default());
+        let (lookups, requests) = monitor::lookup::channel();
+        let (state, stream) = watch::channel(StreamState {
+            pid: link.pid(),
+            ..StreamState::default()
+        });
+        let monitor = PostgresMonitor {
+            starter: starter.clone(),
+            selector: selector.clone(),
+            source_status: log.source_status.clone(),
+            report: self.report.clone(),
+            revision: position
+                .read_by
+                .as_ref()
+                .and_then(|read_by| read_by.file.slot.as_ref()?.revision),
+            stream,
+            horizons,
+            progress_timeout: self.options.progress_timeout,
+        };
+        let stop_monitor = CancellationToken::new();
+        let watching = AbortOnDropHandle::new(tokio::spawn(
+            monitor
+                .run(control, observed_sender, requests, stop_monitor.clone())
+                .in_current_span(),
+        ));
+        let options = WalStreamOptions {
+            slot: self.config.slot.clone(),
+            publication: self.config.publication.clone(),
+            stall_timeout: log.batches.patience(self.options.stall_timeout),
+            progress_timeout: self.options.progress_timeout,
+            until: (self.options.once && !is_diverted).then_some(log_end),
+            report: self.report.clone(),
+            starter: (!self.config.slot_kind.is_temporary()).then_some(starter),
+        };
+        let mut assembler = PgoutputAssembler::new(&database, selector.with_earlier_patterns(&left_out), position)
+            .with_database_facts(facts);
+        assembler.renamed_row_policy = RenamedRowPolicy::new(&self.identity, is_diverted);
+        assembler.catch_up = self.report.dev_catch_up().filter(|_| !is_diverted);
+        let stream = WalStream::new(link, assembler, lookups, state, self.config.max_message_bytes);
+        let stream = stream.with_warning_for_events_before(is_against_start.then_some(log_end));
+        let result = stream.run(log, observed, &options).await;
+        stop_monitor.cancel();
+        // The end of the process cancels the task.
+        if let Err(error) = watching.await
+            && error.is_panic()
+        {
+            tracing::error!(error = %error, "the task that monitors the PostgreSQL server failed");
+        }
+        Ok(result.map(drop)?)
+    }
+
+    async fn run(self, log: &mut LogChannel) -> Result<(), SourceError> {
+        log.batches
+            .reset_checkpoint_echo_filter(!self.config.state_tables.is_empty());
+        Box::pin(self.stream_wal(log)).await
+    }
+}

@@ -1,0 +1,104 @@
+//! Compares the selected tables with the publication while the pipeline runs, and starts adoptions.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use tailpost_core::position::PublicationRevision;
+use tailpost_core::report::error_text::error_chain;
+use tokio::sync::{mpsc, watch};
+use tokio::time::Instant;
+
+use crate::connection::control::ControlConnection;
+use crate::error::PostgresError;
+use crate::publication::adoption::TableAdopter;
+use crate::publication::{PublicationCoverage, query_catalog_fingerprint};
+
+/// The interval between full comparisons of the tables. They find changes that the catalog fingerprint misses, such as
+/// a renamed column.
+const FULL_COMPARISON: Duration = Duration::from_secs(30);
+
+pub(crate) struct TableCoverageWatch<'a> {
+    adopter: TableAdopter<'a>,
+    wake_adopter: mpsc::Sender<()>,
+    obstacles: watch::Receiver<Vec<String>>,
+    /// The catalog's fingerprint at the last comparison that left nothing to do, and its time.
+    settled: Option<(String, Instant)>,
+    /// The publication's state at the last comparison.
+    pub(crate) revision: Option<PublicationRevision>,
+    /// The outboxes at the last comparison.
+    pub(crate) outbox_ids: BTreeSet<u32>,
+}
+
+impl<'a> TableCoverageWatch<'a> {
+    /// Returns the watcher, and the future that adds new tables to the publication.
+    pub(crate) fn new(
+        revision: Option<PublicationRevision>,
+        adopter: TableAdopter<'a>,
+    ) -> (Self, impl Future<Output = ()>) {
+        let (wake_adopter, mut woken) = mpsc::channel(1);
+        let (sender, obstacles) = watch::channel(Vec::new());
+        let adopting = async move {
+            let report_obstacles = |obstacles| drop(sender.send_replace(obstacles));
+            while woken.recv().await.is_some() {
+                if let Err(error) = Box::pin(adopter.run(report_obstacles)).await {
+                    report_obstacles(vec![format!(
+                        "cannot start to read a new table, and tailpost will retry: {}",
+                        error_chain(&error)
+                    )]);
+                }
+            }
+        };
+        (
+            Self {
+                adopter,
+                wake_adopter,
+                obstacles,
+                settled: None,
+                revision,
+                outbox_ids: BTreeSet::new(),
+            },
+            adopting,
+        )
+    }
+
+    pub(crate) async fn poll_publication_coverage(&mut self, control: &ControlConnection) -> Result<(), PostgresError> {
+        let TableAdopter {
+            starter,
+            selector,
+            report,
+            source_status,
+        } = self.adopter;
+        let fingerprint = if selector.selects_any_table() {
+            query_catalog_fingerprint(control).await?
+        } else {
+            String::new()
+        };
+        if self
+            .settled
+            .as_ref()
+            .is_some_and(|(before, at)| *before == fingerprint && at.elapsed() < FULL_COMPARISON)
+        {
+            return Ok(());
+        }
+        let coverage = PublicationCoverage::read(control, &starter.config, selector).await?;
+        if let Some(doubt) =
+            coverage.missed_rows_warning(std::mem::replace(&mut self.revision, coverage.revision()), None)
+        {
+            tracing::warn!("{doubt}");
+        }
+        let earlier_ids = std::mem::replace(&mut self.outbox_ids, coverage.outbox_table_oids());
+        if !earlier_ids.is_subset(&self.outbox_ids) {
+            report.report_reset_if_dev("an outbox table was dropped");
+        }
+        let mut comparison = coverage.table_and_publication_findings();
+        let needs_adoption = coverage.has_tables_to_add();
+        if needs_adoption {
+            comparison.faults.extend_from_slice(&self.obstacles.borrow());
+            // A full channel means that the adopter is about to run anyway.
+            let _ = self.wake_adopter.try_send(());
+        }
+        self.settled = (!needs_adoption && comparison.faults.is_empty()).then(|| (fingerprint, Instant::now()));
+        report.report_coverage_changes(source_status, comparison);
+        Ok(())
+    }
+}

@@ -1,0 +1,151 @@
+//! Predicts what a start would decide about the slot and the checkpoint.
+
+use tailpost_config::PostgresStart;
+use tailpost_core::position::{LogPosition, Lsn, Position, PostgresPosition};
+use tailpost_core::report::error_text::error_chain;
+use tailpost_core::report::finding::Finding;
+use tailpost_source::select::ChangeSelector;
+use tailpost_source::{PositionOrMarks, RecoveryAction};
+
+use crate::connection::client::ReplicationClient;
+use crate::connection::control::SlotFacts;
+use crate::error::PostgresError;
+use crate::publication::PublicationCoverage;
+use crate::publication::age::check_publication_predates_slot;
+use crate::start::ownership::SlotOwnershipCheck;
+use crate::start::same_log_check::SameLogCheck;
+use crate::start::setup::{PostgresStartPlan, StartSettings, check_slot_kind, plan_start};
+use crate::start::{notice, slot_copy_decoding};
+
+/// Adds the findings about the slot. `connect` opens a second replication connection, if one is needed.
+///
+/// # Errors
+/// The error with which a start would halt.
+pub(super) async fn add_slot_findings(
+    ownership_check: SlotOwnershipCheck<'_>,
+    (mut client, connect): (
+        ReplicationClient,
+        impl Future<Output = Result<ReplicationClient, PostgresError>>,
+    ),
+    slot: Option<&SlotFacts>,
+    beginning: Option<&PositionOrMarks>,
+    findings: &mut Vec<Finding>,
+) -> Result<(), PostgresError> {
+    let SlotOwnershipCheck { config, control, .. } = ownership_check;
+    let from = beginning.and_then(|beginning| beginning.from.as_ref());
+    let database = control.query_database_name().await?;
+    let mut wanted = ownership_check.start_settings(&database);
+    let reader = slot.and_then(|slot| slot.active_pid);
+    if let Some(pid) = reader {
+        let error = ownership_check.diagnose_busy_slot(pid, from.is_some()).await;
+        match error.recovery_action() {
+            RecoveryAction::Halt => return Err(error),
+            RecoveryAction::WaitForReader => findings.push(Finding::warning("slot", error_chain(&error))),
+            _ => {}
+        }
+    }
+    let selector = ChangeSelector::for_postgres(config);
+    let coverage = PublicationCoverage::read(control, config, &selector).await?;
+    if let Some(beginning) = beginning {
+        let admission = ownership_check
+            .check_ownership(from, beginning.marks.found.clone(), wanted.recovery)
+            .await?;
+        findings.extend(admission.approved_start.findings());
+        let doubt = coverage.missed_rows_warning(admission.revision, admission.selected.as_ref());
+        findings.extend(doubt.map(|text| Finding::warning("publication", text)));
+        if let (None, Some(slot)) = (from, slot) {
+            wanted.start = ownership_check.choose_start_in_slot(slot, &admission, connect).await?;
+            findings.extend((config.start == PostgresStart::Latest && wanted.start != PostgresStart::Latest).then(|| {
+                let text = "`latest`, but the slot exists and there is no checkpoint: the events that the slot holds are \
+                            published, unless the start has --accept-gap or the slot is older than the publication";
+                Finding::warning("start", text)
+            }));
+        }
+        // Without a slot, the notice would repeat the warning about the publication's owner.
+        if from.is_none() && reader.is_none() && (slot.is_some() || coverage.missing_handover_warning().is_none()) {
+            let notice = notice::no_checkpoint_notice(config, &coverage, &admission, slot, wanted.start);
+            findings.extend(notice.map(|text| Finding::warning("checkpoint", text)));
+        }
+    }
+    if config.start == PostgresStart::Latest && !coverage.can_record_slot_reader() {
+        findings.extend(ownership_check.identity.checkpoint_loss_risk_warning(from.is_some()));
+    }
+    // A running pipeline moves its slot past the checkpoint that was read a moment ago.
+    let mut unread_from = Lsn::ZERO;
+    if let (None, Some(LogPosition::Postgres(saved))) = (reader, from.map(Position::log_position)) {
+        unread_from = saved.base;
+        findings.extend(check_checkpoint_is_resumable(ownership_check, &mut client, saved, slot, wanted).await?);
+    }
+    if beginning.is_some() && from.is_none() && matches!(wanted.start, PostgresStart::Lsn(_)) {
+        plan_start(None, ownership_check.server, slot, wanted)?;
+    }
+    findings.push(check_slot_state(slot, wanted)?);
+    // Check the publication's age only for an idle slot: a running stream would already have failed if the publication
+    // were too new.
+    if reader.is_none()
+        && let Some(error) =
+            check_publication_predates_slot(control, std::future::ready(Ok(client)), config, unread_from).await?
+    {
+        // A later `start` may skip the rows that are older than the publication, so that case is only a warning.
+        findings.push(if from.is_some() || wanted.start == PostgresStart::Earliest {
+            Finding::bad("publication", error.to_string())
+        } else {
+            Finding::warning("publication", error.to_string())
+        });
+    }
+    Ok(())
+}
+
+/// Compares the checkpoint with the slot and the log. Returns a warning if the log could not be read.
+async fn check_checkpoint_is_resumable(
+    ownership_check: SlotOwnershipCheck<'_>,
+    client: &mut ReplicationClient,
+    saved: &PostgresPosition,
+    slot: Option<&SlotFacts>,
+    wanted: StartSettings<'_>,
+) -> Result<Option<Finding>, PostgresError> {
+    let saved = PostgresPosition {
+        landmark: ownership_check.usable_log_identity_marker(saved, slot),
+        ..saved.clone()
+    };
+    let confirmed = slot.and_then(|slot| slot.confirmed).unwrap_or_default();
+    let recognition = match plan_start(Some(&saved), ownership_check.server, slot, wanted)? {
+        PostgresStartPlan::Resume { position, .. } => SameLogCheck::new(&position, confirmed),
+        PostgresStartPlan::CreateSlot { .. } => None,
+    };
+    let Some(recognition) = recognition else {
+        return Ok(None);
+    };
+    match slot_copy_decoding::verify_same_log(client, ownership_check.config, recognition).await {
+        Ok(()) => Ok(None),
+        Err(error @ PostgresError::OtherLog { .. }) => Err(error),
+        Err(error) => {
+            let reason = error_chain(&error);
+            let text = format!("only the start can compare the log before the checkpoint: {reason}");
+            Ok(Some(Finding::warning("slot", text)))
+        }
+    }
+}
+
+fn check_slot_state(slot: Option<&SlotFacts>, wanted: StartSettings<'_>) -> Result<Finding, PostgresError> {
+    let name = wanted.slot;
+    let Some(slot) = slot else {
+        let text = format!("`{name}` does not exist; tailpost creates it at the pipeline's first start");
+        let missing = PostgresError::SlotMissing { slot: name.to_owned() };
+        return wanted.create.then(|| Finding::good("slot", text)).ok_or(missing);
+    };
+    check_slot_kind(slot, wanted)?;
+    if let Some(reason) = slot.invalidation_cause() {
+        let slot = name.to_owned();
+        return Err(PostgresError::SlotInvalidated { slot, reason });
+    }
+    if slot.wal_status.as_deref() == Some("unreserved") {
+        let remedy = "start tailpost now, or raise max_slot_wal_keep_size";
+        let text = format!("`{name}` is about to be lost (wal_status unreserved). Remedy: {remedy}");
+        return Ok(Finding::warning("slot", text));
+    }
+    let confirmed = slot.confirmed.map(|lsn| lsn.to_string()).unwrap_or_default();
+    let used = slot.active_pid.map(|pid| format!(", active for pid {pid}"));
+    let text = format!("`{name}` is at position {confirmed}{}", used.unwrap_or_default());
+    Ok(Finding::good("slot", text))
+}

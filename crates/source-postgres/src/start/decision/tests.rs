@@ -1,0 +1,207 @@
+//! The decision about a start without a checkpoint.
+
+use RecoveryOverride::{AcceptGap, Nothing};
+use tailpost_source::ownership::testing::{Edit, NAME, OTHER_EVENTS, SLOT, Starter, TOPIC, halt_name, mark_of};
+
+use super::*;
+use crate::start::setup::tests::{server, slot};
+
+fn slot_at(confirmed: u64) -> SlotFacts {
+    SlotFacts {
+        confirmed: Some(Lsn(confirmed)),
+        ..slot()
+    }
+}
+
+/// The starting pipeline's slot is at `own`. The marks' slot is idle at their position.
+fn slots(own: Option<u64>) -> SlotEvidence {
+    SlotEvidence {
+        own: own.map(slot_at),
+        idle: [("one".to_owned(), Some(Lsn(100)))].into(),
+        seen_in_use: None,
+    }
+}
+
+fn outcome(starter: &Starter, marks: Vec<EarlierRunMark>, readers: Vec<SlotReader>, slots: SlotEvidence) -> String {
+    let rules = SlotRules {
+        identity: &starter.identity,
+        own: starter.slot.as_ref().unwrap(),
+        server: &server(),
+    };
+    let runs = rules.select_earlier_runs(marks, readers);
+    let start = starter.start(None, &runs).map_err(PostgresError::from);
+    match start.and_then(|start| rules.judge_earlier_runs(&runs, slots, start.recovery)) {
+        Err(error) => halt_name(error),
+        Ok(Some(_)) => "accepts a gap".to_owned(),
+        Ok(None) if runs.own.is_empty() => "first start".to_owned(),
+        Ok(None) => "continues".to_owned(),
+    }
+}
+
+#[test]
+fn a_mark_decides_whether_a_start_is_the_first_continues_or_halts() {
+    let cases: &[(&[Edit], Option<u64>, RecoveryOverride, &str)] = &[
+        (&[], Some(100), Nothing, "continues"),
+        (&[], Some(101), Nothing, "SlotAhead"),
+        (&[], Some(101), AcceptGap, "accepts a gap"),
+        (&[], None, Nothing, "SlotAndCheckpointLost"),
+        (&[], None, AcceptGap, "accepts a gap"),
+        (&[SLOT], None, Nothing, "OtherSlot"),
+        (&[OTHER_EVENTS], Some(100), Nothing, "OtherScope"),
+        (&[NAME], Some(100), Nothing, "SlotOfOther"),
+        (&[NAME], Some(100), AcceptGap, "SlotOfOther"),
+        (&[NAME, OTHER_EVENTS, TOPIC], Some(100), Nothing, "SlotOfOther"),
+        (&[NAME], None, Nothing, "SlotAndCheckpointLost"),
+        (&[NAME, SLOT], None, Nothing, "Renamed"),
+        (&[NAME, SLOT], Some(101), Nothing, "Renamed"),
+        (&[NAME, SLOT], None, AcceptGap, "accepts a gap"),
+        (&[NAME, SLOT], Some(100), Nothing, "first start"),
+        (&[NAME, SLOT, TOPIC], None, Nothing, "first start"),
+        (&[NAME, SLOT, OTHER_EVENTS], None, Nothing, "first start"),
+    ];
+    for case @ &(edits, own, flag, expected) in cases {
+        let found = outcome(&Starter::new(edits, flag), vec![mark_of(&[])], vec![], slots(own));
+        assert_eq!(found, expected, "{case:?}");
+    }
+}
+
+#[test]
+fn a_slot_may_be_ahead_of_the_mark_of_a_killed_run() {
+    let mut mark = mark_of(&[]);
+    mark.checkpoint.as_mut().unwrap().is_final = false;
+    let starter = Starter::new(&[], Nothing);
+    assert_eq!(outcome(&starter, vec![mark], vec![], slots(Some(101))), "continues");
+}
+
+#[test]
+fn a_running_pipeline_or_a_sibling_was_not_renamed() {
+    let starter = Starter::new(&[NAME, SLOT], Nothing);
+    let sibling = mark_of(&[("name: orders", "name: sibling")]);
+    for (mark, slots) in [(mark_of(&[]), SlotEvidence::default()), (sibling, slots(None))] {
+        assert_eq!(outcome(&starter, vec![mark], vec![], slots), "first start");
+    }
+}
+
+#[test]
+fn a_slot_without_a_mark_is_taken_unless_another_pipeline_was_seen_reading_it() {
+    let starter = Starter::new(&[], AcceptGap);
+    assert_eq!(outcome(&starter, vec![], vec![], slots(Some(100))), "first start");
+    let mut seen = slots(Some(100));
+    seen.seen_in_use = Some(Box::new(OwnershipError::SlotSeenInUse {
+        slot: "one".to_owned(),
+        place: "a note".to_owned(),
+    }));
+    assert_eq!(outcome(&starter, vec![], vec![], seen), "SlotSeenInUse");
+}
+
+#[test]
+fn the_last_reader_on_this_server_outranks_the_state_folder() {
+    let starter = Starter::new(&[], Nothing);
+    for case @ (name, server, expected) in [
+        ("orders", 7, "continues"),
+        ("second", 7, "SlotOfOther"),
+        ("second", 8, "continues"),
+    ] {
+        let mark = mark_of(&[]);
+        let line =
+            serde_json::json!({"pipeline": name, "system_identifier": server, "since_us": 0, "read_by": mark.read_by});
+        let readers = vec![serde_json::from_value(line).unwrap()];
+        let found = outcome(&starter, vec![mark], readers, slots(Some(100)));
+        assert_eq!(found, expected, "{case:?}");
+    }
+}
+
+#[test]
+fn start_latest_skips_a_readable_slot_only_if_accept_gap_has_no_other_use() {
+    use PostgresStart::{Earliest, Latest};
+    for case @ (flag, has_run, has_gap, expected) in [
+        (Nothing, false, false, None),
+        (Nothing, true, false, Some(Earliest)),
+        (AcceptGap, false, false, Some(Latest)),
+        (AcceptGap, true, false, Some(Latest)),
+        (AcceptGap, true, true, Some(Earliest)),
+    ] {
+        let admission = SlotAdmission {
+            approved_start: Starter::new(&[], flag).start(None, &EarlierRuns::default()).unwrap(),
+            has_run: has_run.then(String::new),
+            reached: None,
+            gap: has_gap.then(String::new),
+            revision: None,
+            selected: None,
+            outboxes: Default::default(),
+        };
+        assert_eq!(start_in_slot(Latest, Some(Lsn(100)), &admission), expected, "{case:?}");
+    }
+}
+
+#[test]
+fn a_copy_of_the_main_slot_follows_the_pipeline_even_if_the_name_ends_in_replay() {
+    let main = SlotKind::CopyOfMain("orders_replay".to_owned());
+    let replay = SlotKind::CopyOfReplay("orders_replay".to_owned());
+    for case @ (kind, confirmed, reads_rows, expected) in [
+        (&main, 200, false, 200),
+        (&main, 50, false, 100),
+        (&replay, 200, false, 100),
+        (&replay, 200, true, 200),
+        (&SlotKind::Lasting, 200, true, 100),
+    ] {
+        let mut from = PostgresPosition::at_lsn(7, 1, Lsn(100));
+        catch_up_with_copied_slot(&mut from, kind, Lsn(confirmed), reads_rows);
+        assert_eq!(from.base, Lsn(expected), "{case:?}");
+    }
+}
+
+#[test]
+fn a_common_fallback_topic_is_no_sign_of_a_rename_if_both_pipelines_have_their_own_topics() {
+    const FALLBACK: Edit = (
+        "topic: events}",
+        "topic: events, tables: [a]}, {type: outbox, default_topic: unrouted}",
+    );
+    const ONLY_FALLBACK: Edit = ("topic: events", "default_topic: unrouted");
+    const OWN_PUBLICATION: Edit = ("slot: one", "slot: two, publication: own");
+    const OVERLAPPING: Edit = ("[a, b]", "[b, c]");
+    const FALLBACK_AS_TOPIC: Edit = ("topic: events", "topic: unrouted");
+    let cases: &[(Edit, &[Edit], &str)] = &[
+        (FALLBACK, &[NAME, SLOT, FALLBACK, TOPIC], "first start"),
+        (FALLBACK, &[NAME, SLOT, FALLBACK], "Renamed"),
+        (FALLBACK, &[NAME, SLOT, ONLY_FALLBACK], "Renamed"),
+        (ONLY_FALLBACK, &[NAME, SLOT, FALLBACK], "Renamed"),
+        (ONLY_FALLBACK, &[NAME, SLOT, ONLY_FALLBACK], "Renamed"),
+        (
+            ONLY_FALLBACK,
+            &[NAME, OWN_PUBLICATION, OVERLAPPING, ONLY_FALLBACK],
+            "first start",
+        ),
+        (ONLY_FALLBACK, &[NAME, OWN_PUBLICATION, ONLY_FALLBACK], "Renamed"),
+        (TOPIC, &[NAME, OWN_PUBLICATION, OVERLAPPING, TOPIC], "Renamed"),
+        (FALLBACK_AS_TOPIC, &[NAME, SLOT, FALLBACK], "Renamed"),
+    ];
+    for case @ &(before, now, expected) in cases {
+        let marks = vec![mark_of(&[before])];
+        let found = outcome(&Starter::new(now, Nothing), marks, vec![], slots(None));
+        assert_eq!(found, expected, "{case:?}");
+    }
+}
+
+#[test]
+fn a_pipeline_stands_by_for_itself_waits_for_an_unknown_reader_and_halts_for_another_pipeline() {
+    let identity = Starter::new(&[], Nothing).identity;
+    for case @ (holder, is_older_self, expected) in [
+        (LockHolder::SamePipeline, false, "SlotActive"),
+        (LockHolder::Unknown, true, "SlotActive"),
+        (LockHolder::Unknown, false, "SlotBusy"),
+        (LockHolder::Similar, false, "SlotBusy"),
+        (LockHolder::OtherName, true, "SlotReadByOther"),
+        (LockHolder::OtherScope, false, "SlotReadByOther"),
+    ] {
+        let busy = BusySlot {
+            slot: "one".to_owned(),
+            pid: 1,
+            holder,
+            application: Some("reader".to_owned()),
+            last_reader: None,
+            is_older_self,
+        };
+        assert_eq!(halt_name(busy.into_error(&identity, false)), expected, "{case:?}");
+    }
+}

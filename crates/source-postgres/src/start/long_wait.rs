@@ -1,0 +1,102 @@
+//! Says in the log and in the status which transactions hold up a step of the start.
+
+use std::pin::pin;
+use std::time::Duration;
+
+use tailpost_core::status::SourceStatus;
+use tokio::time::timeout;
+
+use crate::connection::client::ReplicationClient;
+use crate::connection::control::{ControlConnection, first_cell};
+
+/// How long a step may take before the first report.
+const PATIENCE: Duration = Duration::from_secs(5);
+
+const OPEN_TRANSACTIONS: &str = "SELECT string_agg(name, ', ') FROM ( \
+     SELECT 'pid ' || pid AS name, age(backend_xid) FROM pg_stat_activity WHERE backend_xid IS NOT NULL \
+     UNION ALL SELECT 'prepared transaction ' || gid, age(transaction) FROM pg_prepared_xacts \
+     ORDER BY 2 DESC LIMIT 10) AS open";
+
+const LOCK_HOLDERS: &str = "SELECT string_agg(DISTINCT coalesce('pid ' || nullif(holder, 0), 'a prepared transaction'), ', ') \
+     FROM pg_stat_activity, unnest(pg_blocking_pids(pid)) AS holder \
+     WHERE usename = session_user AND datname = current_database()";
+
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum StartStep {
+    Publication,
+    Slot,
+    SlotOnStandby,
+}
+
+/// The connection that the step does not use.
+pub(crate) enum IdleConnection<'c> {
+    Control(&'c ControlConnection),
+    Replication(&'c mut ReplicationClient),
+    None,
+}
+
+impl IdleConnection<'_> {
+    /// Returns the query's text in parentheses. A failure gives no text, because it must not end the step.
+    async fn query_text_and_wrap_in_parentheses(&mut self, sql: &str) -> String {
+        const ACTION: &str = "list the open transactions";
+        let names: Option<String> = match self {
+            Self::Control(control) => control
+                .query_rows(ACTION, sql, &[])
+                .await
+                .and_then(|rows| first_cell(&rows, ACTION))
+                .ok(),
+            Self::Replication(client) => client
+                .query(sql)
+                .await
+                .ok()
+                .and_then(|rows| rows.first()?.first()?.clone()),
+            Self::None => None,
+        };
+        names.map_or_else(String::new, |names| format!(" ({names})"))
+    }
+}
+
+impl StartStep {
+    pub(crate) async fn run_and_report_if_slow<T>(
+        self,
+        work: impl Future<Output = T>,
+        mut idle: IdleConnection<'_>,
+        source_status: &SourceStatus,
+    ) -> T {
+        let mut work = pin!(work);
+        let mut patience = PATIENCE;
+        let mut obstacle = None;
+        loop {
+            if let Ok(result) = timeout(patience, &mut work).await {
+                return result;
+            }
+            patience *= 2;
+            let reason = self.explain_wait(&mut idle).await;
+            drop(obstacle);
+            obstacle = Some(source_status.report_why_start_waits(reason));
+        }
+    }
+
+    async fn explain_wait(self, idle: &mut IdleConnection<'_>) -> String {
+        let (cause, sql) = match self {
+            Self::Publication => (
+                "the set-up of the publication waits, probably for a lock on a table",
+                LOCK_HOLDERS,
+            ),
+            Self::Slot => (
+                "events are not captured yet, because the creation of the replication slot waits for the \
+                 transactions that are open now",
+                OPEN_TRANSACTIONS,
+            ),
+            Self::SlotOnStandby => {
+                return "the creation of the replication slot on this standby waits until the primary logs its open \
+                        transactions. Remedy: run SELECT pg_log_standby_snapshot() on the primary"
+                    .to_owned();
+            }
+        };
+        format!(
+            "{cause}{}. Remedy: end any transaction that hangs",
+            idle.query_text_and_wrap_in_parentheses(sql).await
+        )
+    }
+}

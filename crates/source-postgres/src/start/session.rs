@@ -1,0 +1,586 @@
+//! Opens a replication stream: chooses the server, checks the slot and the publication, and finds the start position.
+
+use std::sync::Arc;
+
+use tailpost_backfill::ExistingRowsDecision;
+use tailpost_clients::postgres::PostgresClientError;
+use tailpost_config as config;
+use tailpost_config::PostgresStart;
+use tailpost_core::position::{Landmark, Lsn, Position, PostgresPosition};
+use tailpost_core::report::error_text::error_chain;
+use tailpost_core::scope::Scope;
+use tailpost_core::status::SourceStatus;
+use tailpost_source::backfill_plan::BackfillPlan;
+use tailpost_source::select::ChangeSelector;
+use tailpost_source::{LogChannel, PositionOrMarks, RecoveryOverride, SourceError, checkpoint_to_source_position};
+
+use super::decision::{catch_up_with_copied_slot, describe_accepted_gap};
+use super::long_wait::{IdleConnection, StartStep};
+use super::ownership::{SlotAdmission, SlotOwnershipCheck};
+use super::same_log_check::SameLogCheck;
+use super::setup::{PostgresStartPlan, StartSettings, check_slot_kind, log_identity_marker_at_start, plan_start};
+use super::slot_creation::{copy_slot, create_new_slot};
+use super::{notice, slot_lock};
+use crate::assemble::{DatabaseFacts, EarlierOutboxes, outbox_ids_to_remember};
+use crate::connection::client::ReplicationClient;
+use crate::connection::control::ControlConnection;
+use crate::connection::server_choice::{ConnectedServer, UsableServerSearch};
+use crate::error::PostgresError;
+use crate::monitor::{horizon, replay_slot};
+use crate::publication::adoption::TableAdopter;
+use crate::publication::age::check_publication_predates_slot;
+use crate::publication::{PublicationCoverage, readers};
+use crate::stream::socket::ReplicationSocket;
+use crate::stream::starter::ReplicationStarter;
+use crate::{PostgresSource, SlotReader, publication};
+
+/// A started replication stream, with its control connection.
+#[derive(Debug)]
+pub(crate) struct PostgresConnection {
+    pub(crate) control: ControlConnection,
+    pub(crate) link: ReplicationSocket,
+    pub(crate) starter: ReplicationStarter,
+    pub(crate) database: String,
+    /// End of the log when the stream was started.
+    pub(crate) log_end: Lsn,
+    pub(crate) start: StreamStart,
+}
+
+/// Where a stream starts, and on which terms.
+#[derive(Debug)]
+pub(crate) struct StreamStart {
+    pub(crate) position: PostgresPosition,
+    /// The operator's flag, if it has taken effect.
+    pub(crate) recovery: RecoveryOverride,
+    /// A description of the gap in the log that the operator accepted, if any.
+    pub(crate) gap: Option<String>,
+    /// The earlier patterns that the pipeline file lacks.
+    pub(crate) left_out: Scope,
+    /// Whether the stream starts at the slot's position although `start` is `latest`.
+    pub(crate) is_against_start: bool,
+    pub(crate) facts: DatabaseFacts,
+}
+
+/// Starts a stream on the first usable server of the DSN.
+pub(crate) async fn open_wal_stream(
+    source: &SlotReader,
+    selector: &ChangeSelector,
+    log: &mut LogChannel,
+) -> Result<PostgresConnection, SourceError> {
+    let opening = StreamOpener {
+        source,
+        config: &source.config,
+        selector,
+        source_status: log.source_status.clone(),
+        backfill: log.diversion.as_ref().map(|diversion| Arc::clone(diversion.plan())),
+    };
+    let mut choice = UsableServerSearch::new(&source.config)?;
+    loop {
+        let (reached, client) = choice.connect_to_next().await?;
+        match Box::pin(opening.open_on_server(reached, client, log)).await {
+            Err(error) => choice.skip_server(error.into_own()?)?,
+            opened => return opened,
+        }
+    }
+}
+
+/// The settings shared by the attempts to open a stream on each of the DSN's servers.
+struct StreamOpener<'a> {
+    source: &'a SlotReader,
+    config: &'a Arc<config::PostgresSourceConfig>,
+    source_status: SourceStatus,
+    backfill: Option<Arc<BackfillPlan>>,
+    selector: &'a ChangeSelector,
+}
+
+/// The replication connection, before and after START_REPLICATION.
+enum ReplicationPhase {
+    Asking {
+        client: ReplicationClient,
+        /// Whether the pipeline is known to have a checkpoint.
+        has_checkpoint: bool,
+    },
+    /// A stream started at the slot's position, to lock the slot against other readers.
+    Holding(ReplicationSocket),
+}
+
+impl StreamOpener<'_> {
+    /// Starts a stream on one server. If the start position is not known yet, the slot is locked before the checkpoint
+    /// is read. A missing or unusable slot cannot be locked: the instance that creates the new slot wins, and the
+    /// others start over.
+    async fn open_on_server(
+        &self,
+        mut reached: ConnectedServer,
+        mut client: ReplicationClient,
+        log: &mut LogChannel,
+    ) -> Result<PostgresConnection, SourceError> {
+        let identity = &self.source.identity;
+        if let Some(original) = self.config.slot_kind.original() {
+            reached.slot = copy_slot(&reached.control, &mut client, original, &self.config.slot).await?;
+        }
+        reached.starter.identity_locks = Some(Arc::new(identity.identity_locks()));
+        let ownership_check = self.slot_ownership_check(&reached);
+        let recovery = self.source.options.recovery;
+        let compare = |saved| async move {
+            ownership_check
+                .check_ownership(Some(&saved), Vec::new(), recovery)
+                .await
+                .map(drop)
+        };
+        identity.check_checkpoint_owner_once(log, compare).await?;
+        let lock_first = !log.is_start_position_known();
+        let has_checkpoint = identity.has_checkpoint(log);
+        let can_be_held = reached.slot.as_ref().is_some_and(|slot| {
+            let kind = check_slot_kind(slot, self.start_settings(&reached, recovery));
+            kind.is_ok() && slot.invalidation_cause().is_none()
+        });
+        if let Some(pid) = reached
+            .slot
+            .as_ref()
+            .and_then(|slot| slot.active_pid)
+            .filter(|_| can_be_held)
+        {
+            return Err(ownership_check.diagnose_busy_slot(pid, has_checkpoint).await.into());
+        }
+        let holds = lock_first && can_be_held && self.is_slot_readable(&reached).await?;
+        let (beginning, replication) = if holds {
+            let mut link = self.start_stream(&reached, client, Lsn::ZERO, has_checkpoint).await?;
+            let beginning = self
+                .await_start_position_with_slot_locked(&mut reached, &mut link, log)
+                .await?;
+            (beginning, ReplicationPhase::Holding(link))
+        } else {
+            let rows = PostgresSource::new(self.config).into_rows();
+            (
+                identity.load_start_position(&rows, log).await?,
+                ReplicationPhase::Asking { client, has_checkpoint },
+            )
+        };
+        // Read the log's end again: before we locked the slot, another instance may have saved a position beyond the
+        // old end.
+        reached.starter.server.log_end = reached.control.query_log_end().await?;
+        let (link, mut start) = match self
+            .check_ownership_and_start_stream(&reached, replication, beginning)
+            .await
+        {
+            Err(error)
+                if matches!(error.own(), Some(PostgresError::SlotAhead { .. }))
+                    && can_be_held
+                    && !reached.in_recovery =>
+            {
+                return Err(error);
+            }
+            // The checkpoint was read without a lock on the slot, so another instance may have taken over.
+            Err(error) if lock_first && !holds && log.may_have_stale_checkpoint() && error.fault().may_be_overtaken => {
+                return Err(SourceError::TakenOver(Box::new(error)));
+            }
+            Err(error) if reached.in_recovery => {
+                return Err(error
+                    .into_own::<PostgresError>()?
+                    .into_retryable_if_standby_specific(reached.starter.endpoint.address())
+                    .into());
+            }
+            settled => settled?,
+        };
+        if log.batches.records_horizons {
+            horizon::note_server_in_position(&reached.control, &mut start.position).await?;
+        }
+        Ok(PostgresConnection {
+            log_end: reached.control.query_log_end().await?,
+            control: reached.control,
+            link,
+            starter: reached.starter,
+            database: reached.database,
+            start,
+        })
+    }
+
+    /// Whether a stream can start at the slot's own position. The server ends it at a row that is older than the
+    /// publication.
+    async fn is_slot_readable(&self, reached: &ConnectedServer) -> Result<bool, PostgresError> {
+        let config = self.config;
+        let control = &reached.control;
+        let starter = &reached.starter;
+        let connect = Box::pin(ReplicationClient::connect(&config.dsn, &starter.endpoint, &starter.tls));
+        Ok(check_publication_predates_slot(control, connect, config, Lsn::ZERO)
+            .await?
+            .is_none())
+    }
+
+    /// Gets the start position while `link` locks the slot, and then reads the slot again.
+    async fn await_start_position_with_slot_locked(
+        &self,
+        reached: &mut ConnectedServer,
+        link: &mut ReplicationSocket,
+        log: &mut LogChannel,
+    ) -> Result<PositionOrMarks, SourceError> {
+        log.source_status.set_starting();
+        let identity = &self.source.identity;
+        let slot = &self.config.slot;
+        let patience = self.source.options.stall_timeout;
+        let beginning =
+            match slot_lock::await_start_position(identity, link, &mut reached.control, self.config, patience, log)
+                .await
+            {
+                // The slot's lock is lost, so the checkpoint can no longer be trusted.
+                Err(error @ SourceError::Database(_)) => return Err(SourceError::TakenOver(Box::new(error))),
+                beginning => beginning?,
+            };
+        // Another instance could have advanced the slot before we locked it.
+        reached.slot = reached.control.query_slot(slot).await?;
+        if reached.slot.as_ref().and_then(|slot| slot.active_pid) != Some(link.pid()) {
+            // We lost the slot, for example while this process was paused. Another instance may have changed it since.
+            return Err(SourceError::TakenOver(Box::new(
+                PostgresError::Client(PostgresClientError::Closed).into(),
+            )));
+        }
+        Ok(beginning)
+    }
+
+    async fn check_ownership_and_start_stream(
+        &self,
+        reached: &ConnectedServer,
+        replication: ReplicationPhase,
+        PositionOrMarks { from, marks }: PositionOrMarks,
+    ) -> Result<(ReplicationSocket, StreamStart), SourceError> {
+        let ownership_check = self.slot_ownership_check(reached);
+        let admission = ownership_check
+            .check_ownership(from.as_ref(), marks.found, self.source.options.recovery)
+            .await?;
+        let recovery = admission.approved_start.recovery;
+        let is_past_backfill = admission.approved_start.is_past_backfill();
+        let old_rows = self
+            .backfill
+            .as_ref()
+            .map(|plan| ExistingRowsDecision::new(plan, from.as_ref(), recovery, is_past_backfill));
+        let reads_rows = from.as_ref().and_then(Position::backfill_position).is_some();
+        let mut from: Option<PostgresPosition> =
+            checkpoint_to_source_position(from, admission.approved_start.recovery)?;
+        if let Some(from) = &mut from {
+            from.landmark = ownership_check.usable_log_identity_marker(from, reached.slot.as_ref());
+            if let (Some(Landmark::SlotStart { at, .. }), Some(slot)) = (from.landmark, &reached.slot)
+                && slot.confirmed < Some(at)
+                && !self.is_slot_readable(reached).await?
+            {
+                tracing::warn!(
+                    "the slot has gone back to before its publication, so its log up to {at} cannot be compared. That \
+                     is harmless after a restart of the server; after a restore, the events up to there are missing"
+                );
+                from.landmark = Some(Landmark::ChosenStart(at));
+            }
+            if let Some(confirmed) = reached.slot.as_ref().and_then(|slot| slot.confirmed) {
+                catch_up_with_copied_slot(from, &self.config.slot_kind, confirmed, reads_rows);
+            }
+        }
+        Ok(self
+            .ensure_slot_and_stream(reached, replication, from.as_ref(), admission, old_rows)
+            .await?)
+    }
+
+    /// Checks the publication and the slot, creates them if they are missing, and starts the stream unless it already
+    /// runs.
+    async fn ensure_slot_and_stream(
+        &self,
+        reached: &ConnectedServer,
+        mut replication: ReplicationPhase,
+        from: Option<&PostgresPosition>,
+        admission: SlotAdmission,
+        old_rows: Option<ExistingRowsDecision>,
+    ) -> Result<(ReplicationSocket, StreamStart), PostgresError> {
+        let config = self.config;
+        let recovery = admission.approved_start.recovery;
+        let ConnectedServer { starter, slot, .. } = reached;
+        let is_first = from.is_none() && admission.has_run.is_none();
+        let preparing = self.prepare_publication(reached, &mut replication, is_first, &admission, old_rows);
+        let (coverage, doubt) = Box::pin(preparing).await?;
+        let mut wanted = self.start_settings(reached, recovery);
+        if let (None, Some(slot)) = (from, slot) {
+            let connect = Box::pin(ReplicationClient::connect(&config.dsn, &starter.endpoint, &starter.tls));
+            wanted.start = self
+                .slot_ownership_check(reached)
+                .choose_start_in_slot(slot, &admission, connect)
+                .await?;
+        }
+
+        let plan = plan_start(from, &starter.server, slot.as_ref(), wanted)?;
+        let creates_slot = matches!(plan, PostgresStartPlan::CreateSlot { .. });
+        let skips_slot = from.is_none() && slot.is_some() && wanted.start == PostgresStart::Latest;
+        let (PostgresStartPlan::Resume { gap, .. } | PostgresStartPlan::CreateSlot { gap, .. }) = &plan;
+        let gap = gap.clone().or_else(|| describe_accepted_gap(&admission, skips_slot));
+        let confirmed = slot.as_ref().and_then(|slot| slot.confirmed);
+        let rereads = confirmed.is_some_and(|confirmed| coverage.has_table_addition_after(confirmed));
+
+        let starting = self.start_as_planned(reached, replication, plan, &coverage, rereads);
+        let (link, mut position, recognition) = Box::pin(starting).await?;
+        let is_unexplained = from.is_none() && gap.is_none() && !self.source.identity.is_temporary_reader();
+        let notice = is_unexplained
+            .then(|| notice::no_checkpoint_notice(config, &coverage, &admission, slot.as_ref(), wanted.start));
+        for warning in notice.flatten().into_iter().chain(doubt) {
+            tracing::warn!("{warning}");
+        }
+        let applying = self.apply_admission(reached, admission, &coverage, gap.is_some(), &mut position);
+        let (left_out, earlier_outboxes) = Box::pin(applying).await;
+        if let Some(read_by) = position.read_by.as_mut().map(Arc::make_mut) {
+            // After a gap, the slot may be another one with the same name.
+            let created = &mut read_by.history.created_slots;
+            created.main = creates_slot || (created.main && gap.is_none());
+        }
+        self.register_as_slot_reader(reached, &coverage, &position).await;
+        self.ensure_replay_slot(reached, &mut position, is_first).await;
+        if from.is_none() {
+            self.source.report.note_first_start();
+        }
+        self.source
+            .report
+            .report_coverage_changes(&self.source_status, coverage.table_and_publication_findings());
+        let start = StreamStart {
+            position,
+            recovery,
+            gap,
+            left_out,
+            is_against_start: config.start == PostgresStart::Latest && wanted.start != PostgresStart::Latest,
+            facts: DatabaseFacts {
+                encoding: starter.encoding,
+                publication: config.publication.clone(),
+                tables: coverage.known_tables(),
+                earlier_outboxes,
+                rereads: rereads || recognition.is_some(),
+                recognition,
+            },
+        };
+        Ok((link, start))
+    }
+
+    /// Creates or completes the publication. Also returns a warning if the publication may have missed rows.
+    async fn prepare_publication<'w>(
+        &'w self,
+        reached: &'w ConnectedServer,
+        replication: &mut ReplicationPhase,
+        is_first: bool,
+        admission: &SlotAdmission,
+        old_rows: Option<ExistingRowsDecision>,
+    ) -> Result<(PublicationCoverage<'w>, Option<String>), PostgresError> {
+        let control = &reached.control;
+        let again = self.source.options.again;
+        let ensuring = Box::pin(publication::ensure_publication(
+            control,
+            self.config,
+            self.selector,
+            (is_first, admission.approved_start.recovery),
+            again,
+        ));
+        let mut coverage = self
+            .run_publication_change_report_if_slow(ensuring, replication)
+            .await?;
+        // A refill sends the rows that the publication may have left out.
+        let before = admission
+            .revision
+            .filter(|_| !admission.approved_start.recovery.is_refill());
+        let doubt = coverage.missed_rows_warning(before, admission.selected.as_ref());
+        if let Some(old_rows) = old_rows {
+            let adding = publication::add_tables_needing_no_copy(control, &coverage, &old_rows);
+            if self.run_publication_change_report_if_slow(adding, replication).await? {
+                coverage = PublicationCoverage::read(control, self.config, self.selector).await?;
+            }
+        }
+        Ok((coverage, doubt))
+    }
+
+    /// `rereads` says whether the stream must begin at the slot's position, even if the plan's position is later.
+    async fn start_as_planned(
+        &self,
+        reached: &ConnectedServer,
+        replication: ReplicationPhase,
+        plan: PostgresStartPlan,
+        coverage: &PublicationCoverage<'_>,
+        rereads: bool,
+    ) -> Result<(ReplicationSocket, PostgresPosition, Option<SameLogCheck>), PostgresError> {
+        let position = match plan {
+            PostgresStartPlan::Resume { position, .. } => position,
+            PostgresStartPlan::CreateSlot { drop_first, from, .. } => {
+                let (link, position) = self.start_in_new_slot(reached, replication, drop_first, from).await?;
+                return Ok((link, position, None));
+            }
+        };
+        if self.source.options.once && coverage.has_tables_to_add() {
+            self.add_new_tables_to_publication(&reached.starter).await?;
+        }
+        let confirmed = reached.slot.as_ref().and_then(|slot| slot.confirmed);
+        let recognition = SameLogCheck::new(&position, confirmed.unwrap_or_default());
+        let link = match replication {
+            ReplicationPhase::Holding(link) => link,
+            ReplicationPhase::Asking { client, has_checkpoint } => {
+                let start = recognition
+                    .as_ref()
+                    .map_or(position.base, SameLogCheck::required_stream_start_lsn);
+                let start = if rereads { Lsn::ZERO } else { start };
+                self.start_stream(reached, client, start, has_checkpoint).await?
+            }
+        };
+        Ok((link, position, recognition))
+    }
+
+    /// Puts the terms of the start into effect, and into `position`. Returns the patterns and the outboxes of earlier runs
+    /// that the stream must watch.
+    async fn apply_admission(
+        &self,
+        reached: &ConnectedServer,
+        admission: SlotAdmission,
+        coverage: &PublicationCoverage<'_>,
+        has_gap: bool,
+        position: &mut PostgresPosition,
+    ) -> (Scope, EarlierOutboxes) {
+        let identity = &self.source.identity;
+        let approved_start = admission.approved_start.with_publication_revision(coverage.revision());
+        identity.apply_delete_unpublished_setting_if_new(&approved_start).await;
+        let outbox_ids = coverage.outbox_table_oids();
+        let mut watched = admission.outboxes;
+        let given_up = approved_start
+            .accept_gap_applies_to_former_outboxes(has_gap)
+            .then(|| watched.stop_watching_reported_tables());
+        if !identity.is_temporary_reader() {
+            watched.warn_of_unpublished_tables();
+        }
+        let earlier_outboxes =
+            EarlierOutboxes::new(&watched.ids, &outbox_ids, reached.starter.server.log_end, given_up);
+        let (read_by, left_out) = approved_start.into_reader_and_excluded_scope(identity, has_gap, &self.source_status);
+        position.read_by = read_by;
+        if let Some(read_by) = position.read_by.as_mut().map(Arc::make_mut) {
+            read_by.history.outbox_ids = outbox_ids_to_remember(&watched.ids, &outbox_ids);
+            read_by.history.renamed_outboxes = watched.renamed;
+        }
+        (left_out, earlier_outboxes)
+    }
+
+    async fn ensure_replay_slot(&self, reached: &ConnectedServer, position: &mut PostgresPosition, is_first: bool) {
+        if replay_slot::create_replay_slot_if_needed(&reached.control, self.config).await {
+            if let Some(read_by) = position.read_by.as_mut().map(Arc::make_mut) {
+                read_by.history.created_slots.replay = true;
+            }
+            if !is_first {
+                self.source_status.record_replay_slot_created();
+            }
+        }
+    }
+
+    /// Runs statements that lock tables, and reports it if they have to wait.
+    async fn run_publication_change_report_if_slow<T>(
+        &self,
+        change: impl Future<Output = T>,
+        replication: &mut ReplicationPhase,
+    ) -> T {
+        let idle = match replication {
+            ReplicationPhase::Asking { client, .. } => IdleConnection::Replication(client),
+            ReplicationPhase::Holding(_) => IdleConnection::None,
+        };
+        StartStep::Publication
+            .run_and_report_if_slow(change, idle, &self.source_status)
+            .await
+    }
+
+    /// Creates the slot, after dropping an unusable one if `drop_first` is set. Events before `from` are skipped.
+    async fn start_in_new_slot(
+        &self,
+        reached: &ConnectedServer,
+        replication: ReplicationPhase,
+        drop_first: bool,
+        from: Lsn,
+    ) -> Result<(ReplicationSocket, PostgresPosition), PostgresError> {
+        let config = self.config;
+        let control = &reached.control;
+        let starter = &reached.starter;
+        let mut client = match replication {
+            ReplicationPhase::Asking { client, .. } => client,
+            // The slot became unusable while we held it.
+            ReplicationPhase::Holding(link) => {
+                link.close().await;
+                ReplicationClient::connect(&config.dsn, &starter.endpoint, &starter.tls).await?
+            }
+        };
+        if drop_first {
+            control.drop_slot_if_unusable(&config.slot).await?;
+        }
+        let made = create_new_slot(control, &mut client, config, &self.source_status).await?;
+        let base = made.max(from);
+        let position = PostgresPosition {
+            // A new slot has no earlier transaction.
+            landmark: Some(log_identity_marker_at_start(base, made, 0)),
+            ..PostgresPosition::at_lsn(starter.server.system_identifier, starter.server.timeline, base)
+        };
+        tracing::info!(slot = config.slot, position = %position, "replication slot created");
+        Ok((self.start_stream(reached, client, base, false).await?, position))
+    }
+
+    /// Starts the stream. If another process has taken the slot meanwhile, the error says who that is.
+    async fn start_stream(
+        &self,
+        reached: &ConnectedServer,
+        client: ReplicationClient,
+        from: Lsn,
+        has_checkpoint: bool,
+    ) -> Result<ReplicationSocket, PostgresError> {
+        match reached.starter.start_stream(client, from, None).await {
+            Err(error) if error.is_slot_in_use() => {
+                let slot = reached.control.query_slot(&self.config.slot).await?;
+                Err(match slot.and_then(|slot| slot.active_pid) {
+                    Some(pid) => {
+                        self.slot_ownership_check(reached)
+                            .diagnose_busy_slot(pid, has_checkpoint)
+                            .await
+                    }
+                    None => error,
+                })
+            }
+            started => started,
+        }
+    }
+
+    /// Names this pipeline as the slot's reader. A failure does not stop the pipeline.
+    async fn register_as_slot_reader(
+        &self,
+        reached: &ConnectedServer,
+        coverage: &PublicationCoverage<'_>,
+        position: &PostgresPosition,
+    ) {
+        let control = &reached.control;
+        let name = self.source.identity.name();
+        if let Some(read_by) = position.read_by.as_ref().filter(|_| coverage.may_alter_publication())
+            && let Err(error) = readers::record_slot_reader(control, name, position.system_identifier, read_by).await
+        {
+            tracing::warn!(error = %error_chain(&error), "the server does not show which pipeline reads the slot");
+        }
+    }
+
+    fn slot_ownership_check<'w>(&'w self, reached: &'w ConnectedServer) -> SlotOwnershipCheck<'w> {
+        SlotOwnershipCheck {
+            identity: &self.source.identity,
+            config: self.config,
+            control: &reached.control,
+            server: &reached.starter.server,
+        }
+    }
+
+    fn start_settings<'w>(&'w self, reached: &'w ConnectedServer, recovery: RecoveryOverride) -> StartSettings<'w> {
+        StartSettings {
+            recovery,
+            refused: self.source.refused.as_deref(),
+            ..self.slot_ownership_check(reached).start_settings(&reached.database)
+        }
+    }
+
+    /// Adds new tables to the publication before the log's end is read, so that `--once` publishes their rows.
+    async fn add_new_tables_to_publication(&self, starter: &ReplicationStarter) -> Result<(), PostgresError> {
+        let adopter = TableAdopter {
+            starter,
+            selector: self.selector,
+            report: &self.source.report,
+            source_status: &self.source_status,
+        };
+        let report_obstacles = |obstacles: Vec<String>| {
+            obstacles
+                .into_iter()
+                .for_each(|text| self.source.report.report_missed_events(&self.source_status, text));
+        };
+        Box::pin(adopter.run(report_obstacles)).await
+    }
+}

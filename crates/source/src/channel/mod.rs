@@ -1,0 +1,165 @@
+//! The channel between a source and the relay: batches go in, and saved positions come back.
+
+pub(crate) mod batches;
+pub(crate) mod checkpoint_echo;
+pub mod horizons;
+pub mod read_ahead;
+pub mod receipts;
+pub mod run_history;
+
+use std::fmt::Debug;
+use std::mem;
+use std::sync::Arc;
+
+use tailpost_core::position::{HighestKeys, Position};
+use tailpost_core::status::SourceStatus;
+use tokio::sync::{Notify, watch};
+use tokio_util::sync::CancellationToken;
+
+use crate::backfill_plan::BackfillPlan;
+use crate::{BatchSender, RecoveryOverride, SourceError};
+
+/// The channels between a source and the rest of its pipeline. They outlive a database connection.
+#[derive(Debug)]
+pub struct LogChannel {
+    pub batches: BatchSender,
+    /// The position in the checkpoint. The source may confirm it to the server.
+    pub confirmed: watch::Receiver<Option<Position>>,
+    pub stop: CancellationToken,
+    /// Tells the first connection of a session how to get its start position.
+    pub claim: StartPositionSource,
+    /// The source reports its status to operators here.
+    pub source_status: SourceStatus,
+    /// Set before a connection whose batches may have to go to a backfill.
+    pub diversion: Option<Box<dyn BackfillRedirect>>,
+}
+
+impl LogChannel {
+    /// Returns the start position: the end of the last batch sent or, before any batch, the checkpoint. `None` on the
+    /// first start.
+    ///
+    /// Reading a checkpoint that is shared with other machines shuts out every other instance. So a source must take
+    /// its lock before this call, unless [`LogChannel::is_start_position_known`].
+    ///
+    /// The source must hold the lock for the whole call. A call that is cancelled cannot be repeated.
+    ///
+    /// # Errors
+    /// [`SourceError::Ended`] if the pipeline has ended. [`SourceError::TakenOver`] if an earlier call was cancelled.
+    pub async fn resolve_start_position(&mut self) -> Result<Option<Position>, SourceError> {
+        if let StartPositionSource::Ask(claim) = &mut self.claim {
+            // The connection that asked first has lost its lock, so another instance may have saved a newer checkpoint.
+            if mem::replace(&mut claim.asked, true) {
+                return Err(SourceError::TakenOver(Box::new(SourceError::LockLost)));
+            }
+            claim.ask.notify_one();
+            let answered = claim.answer.wait_for(Option::is_some).await;
+            let from = answered.ok().and_then(|from| from.clone());
+            self.batches.last = from.ok_or(SourceError::Ended)?;
+            self.claim = StartPositionSource::Known { shared: true };
+        }
+        Ok(self.batches.last.clone())
+    }
+
+    /// Called by a source before its first batch, with the position at which its stream starts. Returns true if the
+    /// batches now go to a backfill, which ends the stream itself. `recovery` is the operator's flag, if it has taken effect.
+    pub fn begin_stream_or_divert_to_backfill(&mut self, start: &Position, recovery: RecoveryOverride) -> bool {
+        self.batches.set_start_position(start);
+        // A later refill must not take the rows that the operator gives up for rows of its own gap.
+        if matches!(recovery, RecoveryOverride::AcceptGap | RecoveryOverride::FromSlot) {
+            self.batches.restart_horizons_after_gap(None, HighestKeys::default());
+        }
+        self.diversion
+            .take()
+            .is_some_and(|diversion| diversion.redirect_batches_if_backfill_due(self, start, recovery))
+    }
+
+    /// Tells a backfill that the source's connection has ended.
+    pub fn notify_backfill_of_disconnect(&mut self) {
+        self.diversion = None;
+        if self.batches.is_diverted {
+            self.batches.close();
+        }
+    }
+
+    /// Whether the start position is already known, so that the source need not take its lock first.
+    pub fn is_start_position_known(&self) -> bool {
+        matches!(self.claim, StartPositionSource::Known { .. })
+    }
+
+    /// Whether another instance may have advanced the checkpoint since this instance read it.
+    pub fn may_have_stale_checkpoint(&self) -> bool {
+        matches!(self.claim, StartPositionSource::Known { shared: true })
+    }
+}
+
+/// A backfill that may take the batches of the next connection.
+pub trait BackfillRedirect: Debug + Send + Sync {
+    fn plan(&self) -> &Arc<BackfillPlan>;
+
+    /// Replaces `log` by a channel to the backfill, if one is due. The stream starts at `start`.
+    fn redirect_batches_if_backfill_due(
+        self: Box<Self>,
+        log: &mut LogChannel,
+        start: &Position,
+        recovery: RecoveryOverride,
+    ) -> bool;
+}
+
+/// How the first connection of a session gets its start position.
+#[derive(Debug)]
+pub enum StartPositionSource {
+    /// The checkpoint is shared with other machines, so the source asks for it only while holding its lock.
+    Ask(CheckpointRequest),
+    /// The start position is already in `BatchSender::last_sent_position`.
+    Known { shared: bool },
+}
+
+/// A source's request for the checkpoint. It can be made once per session.
+#[derive(Debug)]
+pub struct CheckpointRequest {
+    ask: Arc<Notify>,
+    asked: bool,
+    answer: watch::Receiver<Option<Option<Position>>>,
+}
+
+/// The handle that answers a [`CheckpointRequest`].
+#[derive(Debug)]
+pub struct CheckpointResponder {
+    asked: Arc<Notify>,
+    answer: watch::Sender<Option<Option<Position>>>,
+}
+
+impl CheckpointRequest {
+    pub fn new() -> (Self, CheckpointResponder) {
+        let ask = Arc::new(Notify::new());
+        let (sender, receiver) = watch::channel(None);
+        let asked = Arc::clone(&ask);
+        let question = Self {
+            ask,
+            asked: false,
+            answer: receiver,
+        };
+        (question, CheckpointResponder { asked, answer: sender })
+    }
+}
+
+impl CheckpointResponder {
+    /// Waits until the source asks for the checkpoint. Returns false if the source is gone. Cancel safe.
+    pub async fn wait_until_asked(&self) -> bool {
+        tokio::select! {
+            biased; // a question that was asked is answered
+            () = self.asked.notified() => true,
+            () = self.answer.closed() => false,
+        }
+    }
+
+    /// Waits until the source no longer wants the checkpoint. Cancel safe.
+    pub async fn wait_until_receiver_closed(&self) {
+        self.answer.closed().await;
+    }
+
+    /// Sends the checkpoint to the source. If `self` is dropped without this call, the source's request fails.
+    pub fn send_checkpoint(self, from: Option<Position>) {
+        self.answer.send_replace(Some(from));
+    }
+}

@@ -1,0 +1,133 @@
+//! Why a source ended, whatever its database.
+
+mod fault;
+pub(crate) mod ownership;
+mod table;
+mod ways_out;
+
+use std::any::Any;
+use std::error::Error;
+
+pub use fault::{Fault, GapKind, RecoveryAction};
+pub use table::TableError;
+use tailpost_core::position::RecoveryFlag;
+use tailpost_core::report::diagnosis::Diagnosis;
+use tailpost_core::report::error_text::error_chain;
+pub use ways_out::{WayKind, WaysOut};
+
+pub use crate::error::ownership::OwnershipError;
+
+/// Ends the remedy for a log that may have been restored.
+pub const REUSED_IDS: &str =
+    "a restored counter repeats ids, so first give a sink that drops repeats a new `id_prefix`";
+
+/// The error type of one source.
+pub trait DatabaseError: Error + Any + Send + Sync {
+    fn fault(&self) -> Fault;
+
+    /// The whole remedy of an error that a flag can pass; empty for any other error.
+    fn ways_out(&self) -> WaysOut;
+}
+
+#[derive(Debug, thiserror::Error)]
+pub enum SourceError {
+    #[error(transparent)]
+    Database(Box<dyn DatabaseError>),
+    #[error(transparent)]
+    Table(#[from] TableError),
+    /// Another instance may have taken over the source since the shared checkpoint was read.
+    #[error("another instance may have taken over since the checkpoint was read")]
+    TakenOver(#[source] Box<SourceError>),
+    #[error("the lock on the source was lost while tailpost was reading the checkpoint")]
+    LockLost,
+    #[error("the pipeline ended before the source got its start position")]
+    Ended,
+    #[error(transparent)]
+    Ownership(#[from] Box<OwnershipError>),
+    #[error(
+        "{reason}. This start has {flag}, but that flag has been used. Remedy: give {flag}={number} to use it once more"
+    )]
+    FlagUsed {
+        reason: String,
+        flag: RecoveryFlag,
+        number: u32,
+    },
+    #[error("--dev does not run beside a real pipeline with the same name, and {0}")]
+    RealPipeline(String),
+    /// A halt that `run --dev` waits out.
+    #[error("{0}")]
+    Awaited(String),
+    /// A halt whose text has further advice.
+    #[error("{text}")]
+    Explained { text: String, may_be_overtaken: bool },
+}
+
+impl Error for Box<dyn DatabaseError> {
+    fn source(&self) -> Option<&(dyn Error + 'static)> {
+        (**self).source()
+    }
+}
+
+impl<E: DatabaseError> From<E> for SourceError {
+    fn from(error: E) -> Self {
+        Self::Database(Box::new(error))
+    }
+}
+
+impl SourceError {
+    #[deny(clippy::wildcard_enum_match_arm)]
+    pub fn fault(&self) -> Fault {
+        match self {
+            Self::Database(error) => error.fault(),
+            Self::Table(error) => error.fault(),
+            Self::Ownership(error) => error.fault(),
+            Self::TakenOver(_) | Self::LockLost => Fault::RETRY.of_setup().maybe_overtaken(),
+            Self::Ended | Self::Awaited(_) => Fault::RETRY.of_setup(),
+            Self::FlagUsed { .. } | Self::RealPipeline(_) => Fault::HALT,
+            &Self::Explained { may_be_overtaken, .. } => Fault {
+                may_be_overtaken,
+                ..Fault::HALT
+            },
+        }
+    }
+
+    pub fn ways_out(&self) -> WaysOut {
+        match self {
+            Self::Database(error) => error.ways_out(),
+            Self::Table(error) => error.ways_out(),
+            Self::Ownership(error) => error.ways_out(),
+            Self::TakenOver(cause) => cause.ways_out(),
+            _ => WaysOut::default(),
+        }
+    }
+
+    /// The error's text without the ways that give events up.
+    pub fn describe_without_flags(&self) -> Diagnosis {
+        let mut text = Diagnosis::from_message(error_chain(self));
+        let ways = self.ways_out();
+        if ways.preferred_flag().is_some() {
+            text.remedy = ways.describe(&[WayKind::Resume, WayKind::Advice]);
+        }
+        text
+    }
+
+    pub fn recovery_action(&self) -> RecoveryAction {
+        self.fault().action
+    }
+
+    /// Lets a source look at its own error.
+    pub fn own<E: DatabaseError>(&self) -> Option<&E> {
+        let Self::Database(error) = self else { return None };
+        (&**error as &dyn Any).downcast_ref()
+    }
+
+    /// Gives a source its own error back, and returns any other error as it is.
+    pub fn into_own<E: DatabaseError>(self) -> Result<E, Self> {
+        match self {
+            Self::Database(error) if (&*error as &dyn Any).is::<E>() => {
+                Ok(*(error as Box<dyn Any>).downcast().expect("the type was checked"))
+            }
+            other => Err(other),
+        }
+    }
+}

@@ -1,0 +1,224 @@
+//! Gathers the facts for the decision about a start, and acts on that decision.
+
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, PoisonError};
+
+use jiff::Timestamp;
+use tailpost_core::position::{Position, PublicationRevision, ReaderIdentity, SlotIdentity};
+use tailpost_core::report::finding::Finding;
+use tailpost_core::scope::Scope;
+use tailpost_core::status::SourceStatus;
+use tailpost_stores::marks::EarlierRunMark;
+
+use super::decision::StartFacts;
+use super::recovery_flag::RecoveryFlagHistory;
+use super::{EarlierRuns, GivenFlag, PipelineIdentity, ReaderRole};
+use crate::replay::truncate_to_second;
+use crate::{OwnershipError, RecoveryOverride};
+
+/// A record of who has read the log before.
+#[derive(Debug, Clone, Copy)]
+pub enum OwnerEvidence<'a> {
+    Checkpoint(&'a Position),
+    Mark(&'a EarlierRunMark),
+}
+
+impl<'a> OwnerEvidence<'a> {
+    /// `None` if an earlier version of tailpost or an operator wrote the record.
+    pub fn reader_identity(self) -> Option<&'a ReaderIdentity> {
+        match self {
+            Self::Checkpoint(position) => position.reader_identity().map(Arc::as_ref),
+            Self::Mark(mark) => mark.read_by.as_deref(),
+        }
+    }
+
+    pub(super) fn location_text(self) -> String {
+        match self {
+            Self::Checkpoint(_) => "the checkpoint".to_owned(),
+            Self::Mark(mark) => format!("the pipeline has no checkpoint, and its last one in {}", mark.place),
+        }
+    }
+}
+
+/// The terms on which a connection may read.
+#[derive(Debug, Default)]
+pub struct ApprovedStart {
+    /// The operator's flag, unless an earlier start has used it.
+    pub recovery: RecoveryOverride,
+    /// `None` for a reader that saves no position.
+    pub(super) read_by: Option<ReaderIdentity>,
+    /// The last run, which may have had another pipeline name.
+    pub last_run: Option<Box<ReaderIdentity>>,
+    /// The earlier patterns that the pipeline file lacks.
+    pub(super) left_out: Scope,
+    /// The command that confirms `left_out` while the pipeline runs.
+    pub(super) to_confirm: String,
+    /// Empty if the events go where they went in the earlier run, and in the same format.
+    pub(super) destination_warnings: Vec<&'static str>,
+    /// Whether this is the first start with `cleanup.delete_unpublished`.
+    pub(super) gives_up_rows: bool,
+}
+
+impl PipelineIdentity {
+    /// Checks that this pipeline may continue from its `checkpoint`, or else after its earlier `runs`. `slot` is the slot
+    /// that it would read.
+    ///
+    /// # Errors
+    /// The earlier reader had another database or slot, or selected none of this pipeline's events.
+    pub fn check_pipeline_may_start(
+        &self,
+        slot: Option<&SlotIdentity>,
+        checkpoint: Option<&Position>,
+        runs: &EarlierRuns,
+        recovery: RecoveryOverride,
+    ) -> Result<ApprovedStart, Box<OwnershipError>> {
+        let Some(context) = self.role.context() else {
+            let saved = checkpoint.and_then(Position::reader_identity);
+            return Ok(ApprovedStart {
+                recovery,
+                last_run: saved.map(|saved| Box::new(ReaderIdentity::clone(saved))),
+                ..ApprovedStart::default()
+            });
+        };
+        let mut own = self.facts.clone();
+        own.file.slot = slot.cloned();
+        let facts = StartFacts {
+            context,
+            own,
+            evidence: checkpoint.map(OwnerEvidence::Checkpoint).or(runs.ownership_evidence()),
+            before_rename: runs.alike.iter().find_map(|mark| mark.read_by.as_deref()),
+            requested: recovery,
+            now_us: Timestamp::now().as_microsecond(),
+        };
+        let decision = facts.decide();
+
+        // A start that halts also counts as a start without the flag.
+        let is_run = matches!(self.role, ReaderRole::Run(_));
+        if is_run {
+            context.record_recovery_flag_removal(facts.flag_history());
+        }
+        if facts.ignores_flag() {
+            self.report_ignored_flag(context.flag, facts.flag_history());
+        }
+        let approved_start = decision?;
+        let warnings = &approved_start.destination_warnings;
+        let is_told = self.has_told_destination.swap(!warnings.is_empty(), Ordering::Relaxed);
+        if is_run && !is_told {
+            for warning in warnings {
+                tracing::warn!("{warning}");
+            }
+        }
+        Ok(approved_start)
+    }
+
+    /// Warns only once in a run.
+    fn report_ignored_flag(&self, given: Option<GivenFlag>, history: RecoveryFlagHistory) {
+        let mut next_use = self.next_use.lock().unwrap_or_else(PoisonError::into_inner);
+        let number = history.use_count().saturating_add(1);
+        if let (Some(given), None) = (given, next_use.replace(number)) {
+            tracing::warn!(
+                "{flag} is ignored, because it holds for one start and an earlier start has used it. Remedy: remove \
+                 it from the command line, or give {flag}={number} to use it once more",
+                flag = given.flag
+            );
+        }
+    }
+}
+
+impl ApprovedStart {
+    /// Adds the state of PostgreSQL's publication to the facts for the connection's positions.
+    pub fn with_publication_revision(mut self, revision: Option<PublicationRevision>) -> Self {
+        if let Some(read_by) = &mut self.read_by {
+            read_by.set_publication_revision(revision);
+        }
+        self
+    }
+
+    /// Reports what the pipeline file leaves out. Returns the facts for the connection's positions, and the patterns whose
+    /// events must be counted as left out. `has_gap` says whether `--accept-gap` was needed for a gap in the log; the flag
+    /// then does not also confirm the file.
+    pub fn into_reader_and_excluded_scope(
+        mut self,
+        identity: &PipelineIdentity,
+        has_gap: bool,
+        source_status: &SourceStatus,
+    ) -> (Option<Arc<ReaderIdentity>>, Scope) {
+        if self.recovery == RecoveryOverride::AcceptGap && !has_gap && !self.left_out.is_empty() {
+            tracing::warn!(
+                left_out = %std::mem::take(&mut self.left_out),
+                "a gap was accepted by the operator; the events that the pipeline file no longer selects are not published"
+            );
+            source_status.record_accepted_gap();
+        }
+        // The gap may hold the first rows, and a column with whole seconds can date those before the start.
+        let first_run = self
+            .read_by
+            .as_mut()
+            .and_then(|read_by| read_by.history.first_run.as_mut());
+        if let Some(run) = first_run.filter(|run| has_gap && run.first_event.is_none()) {
+            run.started_us = truncate_to_second(run.started_us);
+        }
+        let warning = self.removed_patterns_warning();
+        let has_left_out = self.has_removed_patterns()
+            && self
+                .read_by
+                .as_ref()
+                .is_some_and(|read_by| read_by.history.has_left_out);
+        if let (true, Some(warning)) = (
+            source_status.set_removed_patterns_warning(warning.clone(), has_left_out),
+            warning,
+        ) {
+            tracing::warn!("{warning}");
+        }
+        if let Some(ReaderIdentity { file, history }) = &mut self.read_by {
+            file.selected = file.selected.union(&self.left_out);
+            history.has_left_out = has_left_out;
+            // The gap lasts until now, because a new slot waits for the open transactions.
+            if matches!(self.recovery, RecoveryOverride::AcceptGap | RecoveryOverride::FromSlot) {
+                history.gap_ended_us = Some(Timestamp::now().as_microsecond());
+            }
+            history.bare_ids = identity.bare_ids.get_or_init(|| history.bare_ids.clone()).clone();
+        }
+        (self.read_by.map(Arc::new), self.left_out)
+    }
+
+    /// The lines of `tailpost check` about the ways in which the pipeline file has changed.
+    pub fn findings(&self) -> impl Iterator<Item = Finding> {
+        let selection = self
+            .removed_patterns_warning()
+            .map(|text| Finding::warning("selection", text));
+        let destination = self
+            .destination_warnings
+            .clone()
+            .into_iter()
+            .map(|text| Finding::warning("destination", text));
+        selection.into_iter().chain(destination)
+    }
+
+    pub fn is_past_backfill(&self) -> bool {
+        self.read_by
+            .as_ref()
+            .is_some_and(|read_by| read_by.history.is_past_backfill)
+    }
+
+    /// `--accept-gap` has one effect at a start. A gap in the log and a narrower file come before the former outboxes.
+    pub fn accept_gap_applies_to_former_outboxes(&self, has_gap: bool) -> bool {
+        self.recovery == RecoveryOverride::AcceptGap && !has_gap && !self.has_removed_patterns()
+    }
+
+    /// Whether the pipeline file selects less than before.
+    pub fn has_removed_patterns(&self) -> bool {
+        !self.left_out.is_empty()
+    }
+
+    fn removed_patterns_warning(&self) -> Option<String> {
+        self.has_removed_patterns().then(|| {
+            format!(
+                "the pipeline file selects less than before: it leaves out {}, whose events are skipped. Remedy: select \
+                 them again; `tailpost replay` can send the skipped events while a table or a kept log has them. To give \
+                 them up, start once with --accept-gap, or {}",
+                self.left_out, self.to_confirm
+            )
+        })
+    }
+}

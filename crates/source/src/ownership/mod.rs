@@ -1,0 +1,339 @@
+//! Decides whether a checkpoint, a slot or a lock is this pipeline's, and whether a start is its first one.
+//!
+//! The rules here are the same for every database. Each source adds what only it can ask: its slot, its lock, its log.
+
+mod admission;
+mod decision;
+mod delete_unpublished;
+mod first_start;
+mod identity_locks;
+mod recovery_flag;
+#[cfg(any(test, feature = "testing"))]
+pub mod testing;
+#[cfg(test)]
+mod tests;
+mod unsent_rows;
+mod ways_out;
+
+use std::io::IsTerminal;
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::time::Duration;
+
+pub use admission::{ApprovedStart, OwnerEvidence};
+pub use delete_unpublished::DeleteUnpublishedTrigger;
+pub use first_start::{EarlierRun, EarlierRuns, START_OF_OTHER_SERVER, judge_earlier_runs};
+pub use identity_locks::{IdentityLocks, LockHolder, SECOND_LOOK};
+pub use recovery_flag::GivenFlag;
+use recovery_flag::RecoveryFlagHistory;
+use tailpost_config::Pipeline;
+use tailpost_core::position::{
+    PipelineFileFacts, Position, ReaderHistory, ReaderIdentity, RecoveryFlag, UnprefixedIdOutbox,
+};
+use tailpost_core::report::shell::pipeline_arguments;
+use tailpost_core::scope::Scope;
+use tailpost_stores::marks::{EarlierRunSearch, FoundMarks, StateFileKind};
+use tokio::time::timeout;
+pub use unsent_rows::UnsentRows;
+
+use super::{LogChannel, RecoveryOverride, SourceError};
+
+/// How long a start waits for its first look at a shared checkpoint. The checkpoint is compared again when it is claimed.
+const GLANCE: Duration = Duration::from_secs(3);
+
+/// One pipeline, as its source presents it to checkpoints, locks and the marks of earlier runs.
+#[derive(Debug)]
+pub struct PipelineIdentity {
+    name: String,
+    /// The identity at a first start, without the slot.
+    facts: ReaderIdentity,
+    role: ReaderRole,
+    /// Whether the first look found a checkpoint. Set once that checkpoint is known to be this pipeline's.
+    glanced: OnceLock<bool>,
+    /// Set by the first connection that may read.
+    bare_ids: Arc<OnceLock<UnprefixedIdOutbox>>,
+    /// The number with which the command line's flag would take effect; `None` until it is ignored or used up.
+    next_use: Mutex<Option<u32>>,
+    /// Whether the log has said that the last checkpoint had other destinations.
+    has_told_destination: AtomicBool,
+    has_counted_old_rows: AtomicBool,
+    /// `None` without a clean-up, and after the first connection that may read.
+    give_up: Mutex<Option<DeleteUnpublishedTrigger>>,
+}
+
+/// Who reads the source.
+#[derive(Debug)]
+enum ReaderRole {
+    /// The pipeline itself.
+    Run(StartContext),
+    /// A command that predicts the pipeline's start, and must not change anything.
+    Check(StartContext),
+    /// A reader beside the pipeline, such as `tail` or `replay`. It owns nothing.
+    Temporary,
+}
+
+impl ReaderRole {
+    fn context(&self) -> Option<&StartContext> {
+        match self {
+            Self::Run(context) | Self::Check(context) => Some(context),
+            Self::Temporary => None,
+        }
+    }
+}
+
+/// Where a pipeline is kept, and how it was started.
+#[derive(Debug)]
+struct StartContext {
+    marks: EarlierRunSearch,
+    file: PathBuf,
+    flag: Option<GivenFlag>,
+    /// The history without the checkpoint's part.
+    flags: RecoveryFlagHistory,
+}
+
+/// The position that a connection starts from, or else the marks of earlier runs.
+#[derive(Debug, Default)]
+pub struct PositionOrMarks {
+    pub from: Option<Position>,
+    pub marks: FoundMarks,
+}
+
+impl PipelineIdentity {
+    /// The identity of a pipeline that runs from this file.
+    pub fn for_run(marks: EarlierRunSearch, file: PathBuf, flag: Option<GivenFlag>) -> Self {
+        let flags = RecoveryFlagHistory {
+            here: marks.recovery_flags_of_last_local_run(),
+            removed: marks
+                .state_file(flag_removal_file_kind())
+                .read()
+                .and_then(|count| count.parse().ok())
+                .unwrap_or(0),
+            ..RecoveryFlagHistory::default()
+        };
+        let identity = Self::for_temporary_reader(marks.pipeline.name.clone(), &marks.pipeline);
+        let context = StartContext {
+            marks,
+            file,
+            flag,
+            flags,
+        };
+        context.record_recovery_flag_removal(flags);
+        Self {
+            role: ReaderRole::Run(context),
+            ..identity
+        }
+    }
+
+    /// The identity with which `tailpost check` predicts a start.
+    pub fn for_check(marks: EarlierRunSearch, file: PathBuf) -> Self {
+        let identity = Self::for_temporary_reader(marks.pipeline.name.clone(), &marks.pipeline);
+        let context = StartContext {
+            marks,
+            file,
+            flag: None,
+            flags: RecoveryFlagHistory::default(),
+        };
+        Self {
+            role: ReaderRole::Check(context),
+            ..identity
+        }
+    }
+
+    /// The identity of a reader beside the pipeline. `name` must be unique, because it names a lock.
+    pub fn for_temporary_reader(name: String, pipeline: &Pipeline) -> Self {
+        Self {
+            name,
+            facts: ReaderIdentity {
+                file: PipelineFileFacts {
+                    slot: None,
+                    selected: pipeline.source.selection_patterns(),
+                    database: pipeline.source.mysql_database(),
+                    destinations: pipeline.destination_hashes(),
+                    key_encodings: pipeline.key_encoding_hashes(),
+                    value_formats: pipeline.sorted_value_formats(),
+                    servers: pipeline.broker_address_hashes(),
+                    has_given_up_rows: pipeline
+                        .cleanup
+                        .as_ref()
+                        .is_some_and(|cleanup| cleanup.delete_unpublished),
+                },
+                history: ReaderHistory {
+                    bare_ids: pipeline.source.default_outbox_with_unprefixed_ids(),
+                    ..ReaderHistory::default()
+                },
+            },
+            role: ReaderRole::Temporary,
+            glanced: OnceLock::new(),
+            bare_ids: Arc::default(),
+            next_use: Mutex::default(),
+            has_told_destination: AtomicBool::new(false),
+            has_counted_old_rows: AtomicBool::new(false),
+            give_up: Mutex::default(),
+        }
+    }
+
+    pub fn with_delete_unpublished_trigger(self, give_up: Option<DeleteUnpublishedTrigger>) -> Self {
+        Self {
+            give_up: Mutex::new(give_up),
+            ..self
+        }
+    }
+
+    /// Applies `cleanup.delete_unpublished`, if this is the first start with that key.
+    pub async fn apply_delete_unpublished_setting_if_new(&self, approved_start: &ApprovedStart) {
+        let give_up = self.give_up.lock().unwrap_or_else(PoisonError::into_inner).take();
+        if let Some(give_up) = give_up.filter(|_| approved_start.gives_up_rows) {
+            give_up.trigger_and_wait_until_done(approved_start.recovery).await;
+        }
+    }
+
+    /// The checkpoint's choice of the outbox with bare ids, which the processors get through this cell.
+    pub fn outbox_with_unprefixed_ids(&self) -> Arc<OnceLock<UnprefixedIdOutbox>> {
+        Arc::clone(&self.bare_ids)
+    }
+
+    /// `None` for a reader beside the pipeline.
+    pub fn pipeline(&self) -> Option<&Pipeline> {
+        Some(&self.role.context()?.marks.pipeline)
+    }
+
+    /// Reads the checkpoint without a claim; `None` if there is none, or if it cannot be read at once.
+    pub async fn peek_checkpoint(&self) -> Option<Position> {
+        let peeking = Box::pin(self.role.context()?.marks.peek_position());
+        timeout(GLANCE, peeking).await.ok()?.ok()?
+    }
+
+    pub fn name(&self) -> &str {
+        &self.name
+    }
+
+    pub fn selected_patterns(&self) -> &Scope {
+        &self.facts.file.selected
+    }
+
+    pub fn is_temporary_reader(&self) -> bool {
+        matches!(self.role, ReaderRole::Temporary)
+    }
+
+    pub fn identity_locks(&self) -> IdentityLocks {
+        IdentityLocks::new(&self.name, self.selected_patterns())
+            .with_pattern_and_destination_locks(&self.name, &self.facts.file)
+    }
+
+    /// Looks at a shared checkpoint before it is claimed, once in a run. A claim shuts out the pipeline that saves the
+    /// checkpoint, and that may be another pipeline with the same name. `compare` fails if the position is foreign.
+    pub async fn check_checkpoint_owner_once<E, F>(
+        &self,
+        log: &LogChannel,
+        compare: impl FnOnce(Position) -> F,
+    ) -> Result<(), E>
+    where
+        F: Future<Output = Result<(), E>>,
+    {
+        let is_due = !log.is_start_position_known() && self.glanced.get().is_none();
+        if !is_due || self.is_temporary_reader() {
+            return Ok(());
+        }
+        // If the store fails, the claim waits for it, and reports what is wrong with it.
+        let saved = self.peek_checkpoint().await;
+        let is_there = saved.is_some();
+        if let Some(saved) = saved {
+            compare(saved).await?;
+        }
+        self.glanced.get_or_init(|| is_there);
+        Ok(())
+    }
+
+    /// Whether the pipeline has a checkpoint on a server, and has found it to be its own.
+    pub fn is_remote_checkpoint_verified_as_own(&self) -> bool {
+        self.glanced.get() == Some(&true)
+    }
+
+    /// Whether a reader with this name and a similar file is known to be this pipeline. `check` tries an edited file
+    /// beside the running pipeline, whose checkpoint it has read.
+    pub fn owns_similar_reader(&self, has_checkpoint: bool) -> bool {
+        let only_checks = matches!(self.role, ReaderRole::Check(_));
+        self.is_remote_checkpoint_verified_as_own() || only_checks && has_checkpoint
+    }
+
+    /// Whether the pipeline is known to have a checkpoint.
+    pub fn has_checkpoint(&self, log: &LogChannel) -> bool {
+        log.batches.last_sent_position().is_some() || self.is_remote_checkpoint_verified_as_own()
+    }
+
+    /// Gets the start position as [`LogChannel::resolve_start_position`] does. Without one, searches for marks of earlier runs.
+    pub async fn load_start_position(
+        &self,
+        rows: &dyn UnsentRows,
+        log: &mut LogChannel,
+    ) -> Result<PositionOrMarks, SourceError> {
+        let beginning = self
+            .position_or_earlier_run_marks(log.resolve_start_position().await?)
+            .await;
+        for place in &beginning.marks.unread {
+            tracing::warn!(
+                place,
+                "the pipeline has no checkpoint, and a place that could show an earlier start cannot be read"
+            );
+        }
+        if let (None, Some(context)) = (&beginning.from, self.role.context())
+            && !self.has_counted_old_rows.swap(true, Ordering::Relaxed)
+        {
+            unsent_rows::warn_of_unsent_rows(rows, &context.marks.pipeline).await;
+        }
+        Ok(beginning)
+    }
+
+    pub async fn position_or_earlier_run_marks(&self, from: Option<Position>) -> PositionOrMarks {
+        let marks = match (&from, self.role.context()) {
+            (None, Some(context)) => Box::pin(context.marks.find_earlier_runs()).await,
+            _ => FoundMarks::default(),
+        };
+        PositionOrMarks { from, marks }
+    }
+}
+
+impl StartContext {
+    fn record_recovery_flag_removal(&self, history: RecoveryFlagHistory) {
+        if self.flag.is_none() && history.is_any_flag_still_set() {
+            for kind in [StateFileKind::FlagsRemoved, flag_removal_file_kind()] {
+                self.marks
+                    .state_file(kind)
+                    .write_best_effort(&history.use_count().to_string());
+            }
+        }
+    }
+
+    /// A command line for this pipeline, such as `tailpost position import orders.yaml --state-dir ./data`.
+    fn format_cli_command(&self, words: &str) -> String {
+        format!(
+            "tailpost {words} {}",
+            pipeline_arguments(&self.file, &self.marks.state_dir)
+        )
+    }
+}
+
+/// The note by which this start knows that a used flag was removed. An operator who tries a start by hand has not removed
+/// the flag from the unit or the container, so those have a note of their own.
+fn flag_removal_file_kind() -> StateFileKind {
+    let is_service = std::process::id() == 1
+        || std::env::var_os("NOTIFY_SOCKET").is_some()
+        || std::env::var_os("INVOCATION_ID").is_some() && !std::io::stdin().is_terminal();
+    if is_service {
+        StateFileKind::FlagsRemovedInService
+    } else {
+        StateFileKind::FlagsRemoved
+    }
+}
+
+impl From<Option<GivenFlag>> for RecoveryOverride {
+    fn from(given: Option<GivenFlag>) -> Self {
+        match given.map(|given| given.flag) {
+            None => Self::Nothing,
+            Some(RecoveryFlag::AcceptGap) => Self::AcceptGap,
+            Some(RecoveryFlag::FromSlot) => Self::FromSlot,
+            Some(RecoveryFlag::Refill) => Self::RefillFlag,
+        }
+    }
+}

@@ -1,0 +1,107 @@
+//! The advice that tailpost adds about the flags that an error offers as a way out.
+
+use std::sync::PoisonError;
+
+use tailpost_core::position::{Position, RecoveryFlag};
+use tailpost_core::report::error_text::error_chain;
+
+use super::recovery_flag::RecoveryFlagHistory;
+use super::{PipelineIdentity, StartContext};
+use crate::error::WaysOut;
+use crate::{RecoveryAction, SourceError};
+
+impl PipelineIdentity {
+    /// Adds advice about the flags in the error's remedy. If this start has used up or ignored such a flag, the error names
+    /// the value that will work.
+    pub fn explain_ways_out(&self, error: SourceError) -> SourceError {
+        let offered = &error.ways_out();
+        let Some(context) = self.role.context() else {
+            return point_to_check(error, offered);
+        };
+        let error = add_backfill_and_replay_hints(context, error, offered);
+        match self.used_flag() {
+            Some((flag, number)) if offered.offers(flag) => {
+                let reason = error_chain(&error);
+                SourceError::FlagUsed { reason, flag, number }
+            }
+            _ => error,
+        }
+    }
+
+    /// The command line's flag if it has no effect any more, and the number with which it would take effect.
+    pub fn used_flag(&self) -> Option<(RecoveryFlag, u32)> {
+        let next_use = *self.next_use.lock().unwrap_or_else(PoisonError::into_inner);
+        Some((self.role.context()?.flag?.flag, next_use?))
+    }
+
+    /// The flag as the next start must have it, such as `--refill=2`.
+    pub fn flag_for_next_start(&self, flag: RecoveryFlag) -> String {
+        match self.used_flag() {
+            Some((used, number)) if used == flag => format!("{flag}={number}"),
+            _ => flag.to_string(),
+        }
+    }
+
+    /// Notes that the command line's flag is used up, if the position that was handed over records its use.
+    pub fn note_use_of_flag(&self, handed_over: Option<&Position>) {
+        let (Some(context), Some(read_by)) = (self.role.context(), handed_over.and_then(Position::reader_identity))
+        else {
+            return;
+        };
+        let history = RecoveryFlagHistory {
+            in_checkpoint: read_by.history.flags,
+            ..context.flags
+        };
+        if context.flag.is_some() && !history.evaluate_recovery_flag(context.flag).0 {
+            *self.next_use.lock().unwrap_or_else(PoisonError::into_inner) = Some(history.use_count().saturating_add(1));
+        }
+    }
+}
+
+/// A command beside the pipeline does not know which way out loses nothing.
+fn point_to_check(error: SourceError, offered: &WaysOut) -> SourceError {
+    if offered.preferred_flag().is_none() || error.recovery_action() != RecoveryAction::Halt {
+        return error;
+    }
+    let mut text = error.describe_without_flags();
+    let check = "run `tailpost check` with the pipeline's file. It says how the pipeline goes on, and whether a refill can \
+                 send the missing events";
+    text.remedy = Some(match text.remedy {
+        Some(rest) => format!("{check}. Further advice: {rest}"),
+        None => check.to_owned(),
+    });
+    SourceError::Explained {
+        text: text.to_string(),
+        may_be_overtaken: error.fault().may_be_overtaken,
+    }
+}
+
+/// Tells the operator how the `offered` flags of a halt affect the pipeline's rows.
+fn add_backfill_and_replay_hints(context: &StartContext, error: SourceError, offered: &WaysOut) -> SourceError {
+    if error.recovery_action() != RecoveryAction::Halt || error.fault().has_whole_remedy {
+        return error;
+    }
+    let pipeline = &context.marks.pipeline;
+    let mut hints = String::new();
+    if offered.offers(RecoveryFlag::FromSlot) && pipeline.backfill.is_some() {
+        hints +=
+            ". --from-slot also repeats the backfill, unless you remove `start.backfill` and `existing_rows` first";
+    }
+    if offered.offers(RecoveryFlag::AcceptGap) && pipeline.source.selects_outbox_tables() {
+        let (rows, option) = match pipeline.cleanup {
+            Some(_) => ("the clean-up keeps them", "--kept"),
+            None => ("if the outbox still has them", "--from rows --since TIME"),
+        };
+        hints += &format!(
+            ". Afterwards, `{} {option}` sends the rows of a gap ({rows})",
+            context.format_cli_command("replay")
+        );
+    }
+    if hints.is_empty() {
+        return error;
+    }
+    SourceError::Explained {
+        text: error_chain(&error) + hints.as_str(),
+        may_be_overtaken: error.fault().may_be_overtaken,
+    }
+}

@@ -1,0 +1,58 @@
+//! The settings and the findings of a replay from stored rows.
+
+use tailpost_config::BackfillConfig;
+use tailpost_core::position::{OutboxHistory, RowIdentity};
+
+use crate::TimeRange;
+use crate::replay::{PublishHistory, SharedReplayFindings};
+
+/// Publishes the outbox rows of a time again.
+#[derive(Debug)]
+pub struct RowReplay {
+    pub times: TimeRange,
+    /// Overrides the table's own time column.
+    pub time_column: Option<String>,
+    /// Empty to let tailpost choose.
+    pub order_by: Vec<String>,
+    pub past: PublishHistory,
+    /// The clean-up may have deleted the rows before this time, in microseconds since 1970. The command reports that.
+    pub cleaned_until_us: i64,
+    /// Whether the rows are wanted whatever their time, because each may belong to a gap.
+    pub takes_every_row: bool,
+    /// The pipeline file's backfill.
+    pub backfill: Option<BackfillConfig>,
+    pub tally: SharedReplayFindings,
+}
+
+impl RowReplay {
+    /// Notes the outboxes that had wanted rows, and no longer exist.
+    pub fn note_missing_tables(&self, exists: impl Fn(&str) -> bool) {
+        let wanted = self
+            .past
+            .run
+            .outboxes
+            .iter()
+            .filter(|(_, history)| self.overlaps_outbox_time_range(history));
+        let lost = wanted.filter(|(name, _)| !exists(name));
+        self.tally.lock_findings().lost_tables = lost.map(|(name, _)| name.clone()).collect();
+    }
+
+    /// Counts a row that the pipeline has still to publish. Returns whether it is wanted all the same.
+    pub fn note_unpublished_row(&self, identity: RowIdentity) -> bool {
+        let mut findings = self.tally.lock_findings();
+        if self.past.wants_unpublished {
+            findings.unpublished_rows.insert(identity);
+        } else {
+            findings.unpublished += 1;
+        }
+        self.past.wants_unpublished
+    }
+
+    /// Whether the range overlaps the time of an outbox's rows. False for all kept rows, which have no range.
+    pub fn overlaps_outbox_time_range(&self, history: &OutboxHistory) -> bool {
+        self.times
+            .since
+            .is_some_and(|since| since.as_microsecond() < history.until_us)
+            && history.oldest_row_us.or(history.first_us) < Some(self.times.until.as_microsecond())
+    }
+}

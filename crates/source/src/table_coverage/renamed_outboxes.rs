@@ -1,0 +1,282 @@
+//! Decides about a row in a table that was an outbox, and has a name that the pipeline does not select. Does no I/O.
+//!
+//! A rename alone is harmless, because it is the usual way to retire a table. Only a later INSERT halts the pipeline. If a
+//! selected table has taken the old name, as in an online schema change, the events go there, and the row is only reported.
+//!
+//! PostgreSQL's log has no DDL, so its source follows the tables by their OIDs instead of [`RenamedOutboxes`].
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use tailpost_core::position::ReaderIdentity;
+use tailpost_core::row::NameCase;
+use tailpost_core::scope::Scope;
+
+use crate::PipelineIdentity;
+use crate::error::{Fault, WaysOut};
+use crate::ownership::ApprovedStart;
+
+/// A checkpoint must stay small.
+const MAX_RENAMED_OUTBOXES: usize = 256;
+
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "the log has a row of `{table}`, which was an outbox until it was renamed or detached, and the pipeline does not \
+     select this name. Remedy: {}",
+    self.ways_out()
+)]
+pub struct RowInRenamedOutbox {
+    /// As `schema.table`.
+    pub table: String,
+}
+
+impl RowInRenamedOutbox {
+    pub const FAULT: Fault = Fault {
+        has_whole_remedy: true,
+        ..Fault::HALT
+    };
+
+    pub fn ways_out(&self) -> WaysOut {
+        WaysOut::default()
+            .with_advice(format!("add `{}` to `outbox.tables`, and start again", self.table))
+            .with_accept_gap(
+                "to skip its rows for good, such as copies of delivered events, start once with --accept-gap. A replay \
+                 of skipped rows needs a run with that name first, and the option --before-start",
+            )
+    }
+}
+
+/// Both names of a renamed outbox, as `schema.table`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct RenamedOutbox {
+    pub before: String,
+    pub now: String,
+}
+
+/// What a stream does at a row in a renamed outbox.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum RenamedRowPolicy {
+    Halt,
+    /// For a reader that saves no position, so that no operator could pass its halt.
+    #[default]
+    Report,
+    /// For the stream beside a backfill. The pipeline reads that log again afterwards.
+    Ignore,
+}
+
+impl RenamedRowPolicy {
+    pub fn new(identity: &PipelineIdentity, is_beside_backfill: bool) -> Self {
+        match (is_beside_backfill, identity.is_temporary_reader()) {
+            (true, _) => Self::Ignore,
+            (false, true) => Self::Report,
+            (false, false) => Self::Halt,
+        }
+    }
+}
+
+/// Follows the outboxes through the renames in a log. Each name is `schema.table`.
+#[derive(Debug, Default)]
+pub struct RenamedOutboxes {
+    /// The old names, by the new ones.
+    old_names: BTreeMap<String, String>,
+    /// The old names that another table has taken.
+    reused_names: BTreeSet<String>,
+    pub policy: RenamedRowPolicy,
+    /// Whether `--accept-gap` is still unused. It then releases the first table that would halt the pipeline.
+    may_release: bool,
+    released: Option<String>,
+    unreported: Vec<RenamedOutbox>,
+}
+
+impl RenamedOutboxes {
+    /// The last run's renamed outboxes, without those that have left the file or that the operator gives up now.
+    pub fn resume(identity: &PipelineIdentity, start: &ApprovedStart, has_gap: bool, case: NameCase) -> Self {
+        let Some(last_run) = &start.last_run else {
+            return Self::default();
+        };
+        let (history, patterns) = (&last_run.history, identity.selected_patterns());
+        let removed = last_run.removed_outbox_patterns(patterns);
+        let has_flag = start.accept_gap_applies_to_former_outboxes(has_gap);
+        let mut renamed = Self {
+            old_names: history.renamed_outboxes.clone(),
+            reused_names: history.reused_outbox_names.clone(),
+            may_release: has_flag,
+            ..Self::default()
+        };
+        renamed.old_names.retain(|name, _| {
+            let (schema, table) = name.split_once('.').unwrap_or_default();
+            let is_selected_by = |patterns: &Scope| patterns.selects_table(case, schema, table);
+            let is_given_up = has_flag && history.skipped_until_us.contains_key(name) && !is_selected_by(patterns);
+            if is_given_up {
+                renamed.may_release = false;
+                warn_former_outbox_is_not_published(name);
+            }
+            !is_given_up && !is_selected_by(&removed)
+        });
+        renamed
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.old_names.is_empty() && self.released.is_none()
+    }
+
+    pub fn new_names(&self) -> impl Iterator<Item = &str> {
+        self.old_names.keys().map(String::as_str)
+    }
+
+    /// `is_outbox` says whether the pipeline selects `from` as an outbox, and `is_watched` whether a row in `to` would be
+    /// missed. Returns true if the table is now a renamed outbox.
+    pub fn note_rename(&mut self, from: &str, to: &str, is_outbox: bool, is_watched: bool) -> bool {
+        let old_name = self.old_names.remove(from);
+        let old_name = is_outbox.then(|| from.to_owned()).or(old_name);
+        self.reused_names.remove(from);
+        self.old_names.remove(to);
+        self.note_existing_table(to);
+        let Some(old_name) = old_name.filter(|_| is_watched) else {
+            return false;
+        };
+        if self.old_names.len() >= MAX_RENAMED_OUTBOXES {
+            // Archives usually have a date in their names, so the first name is the oldest.
+            self.old_names.pop_first();
+        }
+        self.old_names.insert(to.to_owned(), old_name);
+        true
+    }
+
+    pub fn note_existing_table(&mut self, name: &str) {
+        if self.old_names.values().any(|old_name| old_name == name) {
+            self.reused_names.insert(name.to_owned());
+        }
+    }
+
+    pub fn note_dropped_tables(&mut self, is_dropped: impl Fn(&str) -> bool) {
+        self.old_names.retain(|name, _| !is_dropped(name));
+        self.reused_names.retain(|name| !is_dropped(name));
+    }
+
+    /// Judges an INSERT into a table that the pipeline does not select, and records a skipped row in `read_by`.
+    /// `is_from_before_start` says whether the log had the row when this process started. Only such a row can have caused
+    /// the halt that the operator passes.
+    ///
+    /// # Errors
+    /// The table was an outbox, and nothing allows to skip its rows.
+    pub fn judge_insert(
+        &mut self,
+        table: &str,
+        is_from_before_start: bool,
+        commit_time_us: i64,
+        read_by: &mut Option<Arc<ReaderIdentity>>,
+    ) -> Result<(), RowInRenamedOutbox> {
+        match self.old_names.get(table) {
+            _ if self.policy == RenamedRowPolicy::Ignore => return Ok(()),
+            None if self.released.as_deref() != Some(table) => return Ok(()),
+            None => {}
+            Some(_) if self.may_release && is_from_before_start => {
+                warn_former_outbox_is_not_published(table);
+                self.old_names.remove(table);
+                (self.may_release, self.released) = (false, Some(table.to_owned()));
+                self.store_in(read_by);
+            }
+            Some(before) if self.policy == RenamedRowPolicy::Report || self.reused_names.contains(before) => {
+                let renamed = RenamedOutbox {
+                    before: before.clone(),
+                    now: table.to_owned(),
+                };
+                if !self.unreported.contains(&renamed) {
+                    self.unreported.push(renamed);
+                }
+            }
+            Some(_) => {
+                let table = table.to_owned();
+                return Err(RowInRenamedOutbox { table });
+            }
+        }
+        if let Some(read_by) = read_by {
+            read_by.note_skipped_renamed_outbox_row(table, commit_time_us);
+        }
+        Ok(())
+    }
+
+    /// The tables whose rows were skipped since the last call, without an operator's consent.
+    pub fn take_unreported(&mut self) -> Vec<RenamedOutbox> {
+        std::mem::take(&mut self.unreported)
+    }
+
+    /// The first row under the new name may come after a restart.
+    pub fn store_in(&mut self, read_by: &mut Option<Arc<ReaderIdentity>>) {
+        self.reused_names
+            .retain(|name| self.old_names.values().any(|old_name| old_name == name));
+        if let Some(read_by) = read_by
+            && (read_by.history.renamed_outboxes != self.old_names
+                || read_by.history.reused_outbox_names != self.reused_names)
+        {
+            let history = &mut Arc::make_mut(read_by).history;
+            history.renamed_outboxes.clone_from(&self.old_names);
+            history.reused_outbox_names.clone_from(&self.reused_names);
+        }
+    }
+}
+
+pub fn warn_former_outbox_is_not_published(table: &str) {
+    tracing::warn!(
+        table,
+        "a gap was accepted by the operator; the rows of a former outbox are not published"
+    );
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Each step is `FROM>TO`, `+CREATED` or `-DROPPED`. The pipeline selects only `outbox`.
+    fn after(steps: &str) -> RenamedOutboxes {
+        let mut renamed = RenamedOutboxes {
+            policy: RenamedRowPolicy::Halt,
+            ..RenamedOutboxes::default()
+        };
+        for step in steps.split(' ') {
+            match (step.split_once('>'), step.split_at(1)) {
+                (Some((from, to)), _) => drop(renamed.note_rename(from, to, from == "outbox", to != "outbox")),
+                (None, ("+", name)) => renamed.note_existing_table(name),
+                (None, (_, name)) => renamed.note_dropped_tables(|table| table == name),
+            }
+            renamed.store_in(&mut None);
+        }
+        renamed
+    }
+
+    #[test]
+    fn a_row_halts_unless_another_table_has_the_old_name() {
+        for (steps, halts, is_reported) in [
+            ("outbox>moved", true, false),
+            ("outbox>between between>moved", true, false),
+            ("outbox>moved +moved", true, false),
+            ("outbox>moved +outbox", false, true),
+            ("outbox>moved copy>outbox", false, true),
+            ("outbox>moved +outbox -outbox", true, false),
+            ("outbox>moved +outbox outbox>other", true, false),
+            ("outbox>old +outbox -old outbox>moved", true, false),
+            ("outbox>moved -moved +moved", false, false),
+            ("outbox>moved moved>outbox +moved", false, false),
+            ("other>moved", false, false),
+        ] {
+            let mut renamed = after(steps);
+            assert_eq!(
+                renamed.judge_insert("moved", true, 0, &mut None).is_err(),
+                halts,
+                "{steps}"
+            );
+            assert_eq!(!renamed.take_unreported().is_empty(), is_reported, "{steps}");
+        }
+    }
+
+    #[test]
+    fn the_flag_releases_one_table_and_only_for_a_row_that_can_have_caused_the_halt() {
+        let mut renamed = after("outbox>first +outbox outbox>second");
+        renamed.may_release = true;
+        let mut passes = |table, is_old| renamed.judge_insert(table, is_old, 0, &mut None).is_ok();
+        assert!(!passes("first", false));
+        assert!(passes("first", true) && passes("first", false));
+        assert!(!passes("second", true));
+    }
+}

@@ -1,0 +1,22 @@
+//! Reads and deletes the rows of an SQL database. The backfill, the refill, the replay and the clean-up use this module.
+
+mod backfill;
+pub mod bytea;
+mod cheap_queries;
+mod connection;
+mod explain;
+mod partitions;
+mod queries;
+mod refill;
+mod rows;
+mod sample;
+mod statements;
+mod table;
+pub mod type_name;
+
+pub use connection::{DeleteOutcome, QueryRow, SqlConnection, SqlDatabase, TableConnection, connect_and_query_log_end};
+use explain::PlannedSort;
+pub use partitions::{OldPartition, PartitionAttachment, Partitions};
+pub use rows::SqlRows;
+pub use statements::{join_with_and, time_range_condition};
+pub use table::{CatalogColumn, ColumnUse, TableDescription, TimeColumn};

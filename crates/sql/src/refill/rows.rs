@@ -1,0 +1,167 @@
+//! Chooses the rows of a refill: the first row that may be missing, and every row after it.
+//!
+//! The later rows come again even if they were delivered. So no event overtakes a missing one.
+
+use jiff::{SignedDuration, Timestamp};
+use tailpost_backfill::refill::bounds::RowBound;
+use tailpost_core::position::RowsBeforeGap;
+use tailpost_core::row::CellValue;
+use tailpost_source::{SourceError, TimeRange};
+
+use crate::backfill::plan::TableToBackfill;
+use crate::{ColumnUse, TableConnection, TableDescription, TimeColumn, join_with_and};
+
+/// No zone is further from UTC.
+const FURTHEST_ZONE: SignedDuration = SignedDuration::from_hours(14);
+/// The application's clock may be this far ahead of ours.
+const CLOCK_SKEW: SignedDuration = SignedDuration::from_mins(10);
+
+/// The SQL condition for the rows that may be missing; `None` if any row may be missing.
+pub(crate) fn doubtful_rows_condition(
+    table: &TableDescription,
+    time: Option<&TimeColumn>,
+    before: &RowsBeforeGap,
+) -> Option<String> {
+    if let Some(xid) = before.xid {
+        // A row has only the lower 32 bits of its transaction id.
+        return Some(format!("age(xmin) BETWEEN 0 AND age('{}'::xid)", xid as u32));
+    }
+    let by_key = higher_keys_condition(table, before.keys.of(|name| table.matches_name_in_log(name)));
+    let since = before
+        .time_us
+        .and_then(|micros| Timestamp::from_microsecond(micros).ok());
+    let Some((since, time)) = since.zip(time) else {
+        return by_key;
+    };
+    let column = &table.columns[time.at];
+    let since = match column.usable_as {
+        ColumnUse::Time => since,
+        ColumnUse::LocalTime if by_key.is_none() => since.saturating_sub(FURTHEST_ZONE).unwrap_or_default(),
+        _ => return by_key,
+    };
+    if !is_dated_by_server(table, time) {
+        return by_key;
+    }
+    // The application can set the key or the time itself, so a row is in doubt unless both show that it was read.
+    Some(format!(
+        "{0} >= TIMESTAMP '{1}' OR {0} IS NULL OR {2}",
+        column.quoted,
+        since.strftime("%Y-%m-%d %H:%M:%S"),
+        by_key.as_deref().unwrap_or("FALSE")
+    ))
+}
+
+/// `None` unless a counter gives the table's keys.
+fn higher_keys_condition(table: &TableDescription, key: Option<i64>) -> Option<String> {
+    Some(format!("{} > {}", table.columns[table.counter_key()?].quoted, key?))
+}
+
+/// The SQL condition for the rows that may lie before the bound.
+pub(crate) fn before_bound_condition(
+    table: &TableDescription,
+    time: Option<&TimeColumn>,
+    bound: Option<RowBound>,
+) -> String {
+    let Some(bound) = bound else {
+        return "FALSE".to_owned();
+    };
+    let by_time = time.and_then(|time| {
+        let zone = if table.lacks_time_zone(time) {
+            FURTHEST_ZONE
+        } else {
+            SignedDuration::ZERO
+        };
+        let since = Timestamp::from_microsecond(bound.time_us?).ok()?;
+        let range = TimeRange {
+            since: Some(since.checked_add(zone).ok()?),
+            until: Timestamp::now() + zone + CLOCK_SKEW,
+        };
+        Some(table.time_condition(time, range))
+    });
+    let [by_time, by_key] =
+        [by_time, higher_keys_condition(table, bound.key)].map(|condition| condition.unwrap_or("FALSE".to_owned()));
+    format!("({by_time} OR {by_key}) IS NOT TRUE")
+}
+
+pub(crate) fn is_dated_by_server(table: &TableDescription, time: &TimeColumn) -> bool {
+    table.columns[time.at].default.as_deref().is_some_and(is_present_time)
+}
+
+/// Whether a column's default is a time within the transaction that inserts the row.
+fn is_present_time(default: &str) -> bool {
+    let function = default.trim_end_matches(|last: char| last.is_ascii_digit() || "()".contains(last));
+    let clocks = [
+        "now",
+        "current_timestamp",
+        "localtimestamp",
+        "clock_timestamp",
+        "statement_timestamp",
+        "transaction_timestamp",
+    ];
+    clocks.iter().any(|clock| clock.eq_ignore_ascii_case(function))
+}
+
+impl TableToBackfill {
+    /// Widens `wanted` from the doubtful rows to all rows from the first of them on.
+    pub(crate) async fn want_rows_from_first_doubtful(
+        &mut self,
+        connection: &mut TableConnection,
+    ) -> Result<(), SourceError> {
+        let table = &self.table;
+        // A random key says nothing about which rows are later.
+        let has_order = self.order.telling != Some(0) || table.has_integer_key();
+        let Some(&at) = self.order.columns.first().filter(|_| has_order) else {
+            return Ok(());
+        };
+        if !self.after.is_empty() {
+            self.wanted = join_with_and([table.published.clone()]);
+            return Ok(());
+        }
+        let column = &table.columns[at].quoted;
+        let statement = format!(
+            "{} WHERE {} AND {column} IS NOT NULL ORDER BY {} LIMIT 1",
+            table.select_sql(&[at], &[]),
+            self.wanted,
+            table.order_by_sql(&[at])
+        );
+        let mut first = None;
+        connection
+            .for_each_row(&statement, &mut |mut cells| first = cells.pop().flatten())
+            .await?;
+        let (CellValue::Text(first) | CellValue::Bytes(first)) = table.decode_cell(at, first)? else {
+            return Ok(());
+        };
+        let mut later = table.at_least_condition(at, &table.key_text(at, &first)?);
+        if !table.key.contains(&at) {
+            // A doubtful row without a place in the order must stop the refill.
+            later = format!("{later} OR {column} IS NULL AND {}", self.wanted);
+        }
+        self.wanted = join_with_and([Some(later), table.published.clone()]);
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_plain_clock_counts_as_the_servers_time() {
+        for default in [
+            "now()",
+            "CURRENT_TIMESTAMP",
+            "current_timestamp(6)",
+            "clock_timestamp()",
+        ] {
+            assert!(is_present_time(default), "{default}");
+        }
+        for default in [
+            "NULL",
+            "'2020-01-01 00:00:00'",
+            "(now() - '1 day'::interval)",
+            "date_trunc('day', now())",
+        ] {
+            assert!(!is_present_time(default), "{default}");
+        }
+    }
+}

@@ -1,0 +1,62 @@
+//! Gives every SQL database the backfill's [`Rows`].
+
+use std::sync::Arc;
+
+use futures_util::future::BoxFuture;
+use tailpost_backfill::log_redirect::BackfillChannels;
+use tailpost_backfill::preflight::ExistingRowsCheck;
+use tailpost_backfill::refill::survey::{PipelinePast, RefillOutlook, RefillSurvey};
+use tailpost_backfill::{RowSampler, Rows, Snapshot};
+use tailpost_config::SourceConfig;
+use tailpost_source::SourceError;
+use tailpost_source::backfill_plan::BackfillPlan;
+use tailpost_source::ownership::UnsentRows;
+
+use super::backfill::preflight;
+use super::backfill::snapshot::SqlSnapshot;
+use super::sample::SqlRowSampler;
+use super::{SqlDatabase, refill};
+
+/// The stored rows of an SQL database.
+pub struct SqlRows(pub Arc<dyn SqlDatabase>);
+
+impl Rows for SqlRows {
+    fn take_snapshot<'a: 'b, 'b>(
+        &'a self,
+        plan: &'a BackfillPlan,
+        start: &'b BackfillChannels,
+    ) -> BoxFuture<'b, Result<Box<dyn Snapshot + 'a>, SourceError>> {
+        Box::pin(async move {
+            let connection = self.0.connect_to_tables().await?;
+            Ok(Box::new(SqlSnapshot::take(connection, plan, start).await?) as _)
+        })
+    }
+
+    fn survey_gap<'a>(&'a self, past: PipelinePast<'a>) -> BoxFuture<'a, Result<RefillSurvey, SourceError>> {
+        Box::pin(async move { refill::survey_gap(self.0.connect_to_tables().await?, past).await })
+    }
+
+    fn look_ahead<'a>(&'a self, past: PipelinePast<'a>) -> BoxFuture<'a, Result<RefillOutlook, SourceError>> {
+        Box::pin(async move { refill::look_ahead(self.0.connect_to_tables().await?, past).await })
+    }
+
+    fn check_existing_rows<'a>(&'a self, check: ExistingRowsCheck<'a>) -> BoxFuture<'a, Result<(), SourceError>> {
+        Box::pin(async move { preflight::check_existing_rows(self.0.connect_to_tables().await?, check).await })
+    }
+
+    fn open_sampler<'a: 'b, 'b>(
+        &'b self,
+        source: &'a SourceConfig,
+    ) -> BoxFuture<'b, Result<Box<dyn RowSampler + 'a>, SourceError>> {
+        Box::pin(async move {
+            let connection = self.0.connect_to_tables().await?;
+            Ok(Box::new(SqlRowSampler::new(connection, source).await?) as _)
+        })
+    }
+}
+
+impl UnsentRows for SqlRows {
+    fn count_unsent_rows(&self, tell: fn(String, String)) -> BoxFuture<'_, Result<(), SourceError>> {
+        Box::pin(async move { preflight::count_unsent_rows(self.0.connect_to_tables().await?, tell).await })
+    }
+}
