@@ -17,7 +17,7 @@ use tailpost_core::record::Record;
 use tailpost_core::skip::SkipCounts;
 use tailpost_processors::{ProcessOutcome, ProcessorChain};
 use tailpost_relay::relay::window::{InFlightWindow, WindowLimits};
-use tailpost_sinks::kafka;
+use tailpost_sink_kafka as kafka;
 use tailpost_source_mysql as mysql;
 use tailpost_source_postgres as postgres;
 

@@ -15,7 +15,7 @@ use tailpost_core::batch::LogBatch;
 use tailpost_core::progress::{RecordOutcome, WatermarkProgress};
 use tailpost_processors::{ProcessOutcome, ProcessorChain};
 use tailpost_relay::relay::window::{InFlightWindow, WindowLimits};
-use tailpost_sinks::RECORD_OVERHEAD;
+use tailpost_sink::RECORD_OVERHEAD;
 use tailpost_source_mysql as mysql;
 use tailpost_source_postgres as postgres;
 

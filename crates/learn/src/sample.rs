@@ -9,7 +9,7 @@ use tailpost_core::record::Record;
 use tailpost_readers::comparison::sent_records::{
     KeyPlacement, RecordPair, build_records, has_own_id_header, pair_rows_with_records,
 };
-use tailpost_sinks::read_back::TopicSample;
+use tailpost_readers::read_back::TopicSample;
 
 use crate::remarks::{Remarks, quoted_list};
 

@@ -9,6 +9,7 @@ mod direct_source;
 pub mod id_list;
 mod isolation;
 pub mod past_events;
+pub mod read_back;
 pub mod replay;
 pub mod scan;
 pub mod schemas;

@@ -7,11 +7,12 @@ use tailpost_config::{DeadLetterConfig, DeadLetterStorage, ErrorPolicy, Oversize
 use tailpost_core::acks::Acks;
 use tailpost_core::position::Position;
 use tailpost_core::status::PipelineStatus;
+use tailpost_factories::sinks::{AnySink, SinkFactory};
 use tailpost_factories::sources;
 use tailpost_factories::sources::SourceFactory;
 use tailpost_relay::supervisor::without_checkpoint::{NullCheckpointStore, run_without_checkpoint};
 use tailpost_relay::supervisor::{PartsFactory, PipelineError, SinkIndex, new_pipeline_status};
-use tailpost_sinks::{AnySink, SinkError, SinkFactory};
+use tailpost_sink::SinkError;
 use tailpost_source::backfill_plan::BackfillPurpose;
 use tailpost_source::contract::TemporaryReaderStart;
 use tailpost_source::{LogChannel, SourceError, SourceOptions};

@@ -171,7 +171,7 @@ async fn collect_findings(
     if is_first_start == Some(true) && !has_failed && pipeline.source.has_start_position() {
         findings.extend(Box::pin(present_records::count_events_of_first_start(pipeline)).await);
     }
-    let of_sinks = tailpost_sinks::check_sink_setup(pipeline, &trial.records).await;
+    let of_sinks = tailpost_factories::sinks::check_sink_setup(pipeline, &trial.records).await;
     let has_sink_failed = of_sinks.iter().any(|finding| finding.verdict == FindingLevel::Bad);
     findings.extend(of_sinks);
     if !has_sink_failed {

@@ -13,8 +13,8 @@ use tailpost_core::report::plural::count_of;
 use tailpost_readers::comparison::sent_records::{
     BuiltRow, KeyPlacement, build_records, has_own_id_header, list_topics, pair_rows_with_records, read_newest_rows,
 };
+use tailpost_readers::read_back::{TopicSample, TopicSampler};
 use tailpost_readers::scan::{EventScan, ScanOutcome};
-use tailpost_sinks::read_back::{TopicSample, TopicSampler};
 
 const PARTITIONS: &str = "partitions";
 const REPEATS: &str = "repeats";

@@ -10,7 +10,7 @@ use tailpost_core::record::encoded::RecordPart;
 use tailpost_core::report::diagnosis::Diagnosis;
 use tailpost_core::report::finding::{Finding, FindingLevel};
 use tailpost_core::report::plural::count_of;
-use tailpost_sinks::json_line;
+use tailpost_sink::json_line;
 
 use super::row_dry_run::ExampleRecord;
 use crate::cli::shared::output::{

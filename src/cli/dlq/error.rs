@@ -6,7 +6,7 @@ use std::time::Duration;
 use rdkafka::error::KafkaError;
 use tailpost_clients::otlp::OtlpError;
 use tailpost_core::report::plural::{agree, count_of};
-use tailpost_sinks::SinkError;
+use tailpost_sink::SinkError;
 use tailpost_stores::dead_letters::DeadLetterId;
 use tailpost_stores::dead_letters::access::DeadLetterAccessError;
 

@@ -20,10 +20,10 @@ use tailpost_core::record::{Header, OrderingKey, REPLAYED_AT, Record};
 use tailpost_core::status::trace::span::ParentSpan;
 use tailpost_core::time::calendar::format_rfc3339_millis;
 use tailpost_processors::with_remedy_for_masked_event;
+use tailpost_readers::read_back::NewerIf;
 use tailpost_readers::replay::newer_records::{
     MAY_ERASE_NEWER_RECORD, NewerRecordGuard, ReplayedTopics, warn_if_newer_records_may_be_erased,
 };
-use tailpost_sinks::read_back::NewerIf;
 use tailpost_stores::audit::{AuditEntry, AuditOutcome, DispatchLog};
 use tailpost_stores::dead_letters::access::OpenedDeadLetterStore;
 use tailpost_stores::dead_letters::given_up::uses_given_up_events_store;

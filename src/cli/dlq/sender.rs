@@ -10,8 +10,9 @@ use tailpost_core::progress::{RecordOutcome, WatermarkProgress};
 use tailpost_core::record::Record;
 use tailpost_core::record::outgoing::OutgoingRecord;
 use tailpost_core::status::PipelineStatus;
+use tailpost_factories::sinks::{AnySink, SinkFactory};
 use tailpost_relay::relay::window::{InFlightWindow, WindowLimits};
-use tailpost_sinks::{AnySink, ReturnReason, ReturnedRecord, Sink, SinkError, SinkFactory, poll_reports_once};
+use tailpost_sink::{ReturnReason, ReturnedRecord, Sink, SinkError, poll_reports_once};
 use tokio::time::timeout;
 
 /// The most records that are in flight together.

@@ -15,7 +15,7 @@ use tailpost_learn::waiting::Selection;
 use tailpost_readers::comparison::sent_records::{
     MOST_ROW_BYTES, MOST_ROWS, build_records, list_topics, read_newest_rows, select_newest_rows,
 };
-use tailpost_sinks::read_back::TopicSampler;
+use tailpost_readers::read_back::TopicSampler;
 
 /// A poller seems to work if its newest record is younger than this.
 const ACTIVE_MS: i64 = 60_000;

@@ -10,7 +10,7 @@ use serde_json::{Map, Value};
 use tailpost_clients::schema_registry::UNKNOWN_VERSION;
 use tailpost_core::record::Record;
 use tailpost_core::record::encoded::{RecordPart, UsedSchema};
-use tailpost_sinks::json_line::write_record;
+use tailpost_sink::json_line::write_record;
 
 /// The line of `tailpost tail`, without the ids of schemas, which only a registry knows.
 pub(super) fn format_record(record: &Record) -> String {

@@ -10,7 +10,7 @@ use rusqlite::Connection;
 use tailpost_config as config;
 use tailpost_config::Pipeline;
 use tailpost_convert::yaml::YamlNode;
-use tailpost_sinks::read_back::TopicSample;
+use tailpost_readers::read_back::TopicSample;
 use tailpost_source::discovery::RowGroup;
 
 use super::poller::{AfterSending, Event, PARTITIONS, Poller, pick};

@@ -10,13 +10,13 @@ use std::io::{self, BufReader, BufWriter, Seek};
 use tailpost_core::record::Record;
 use tailpost_core::record::encoded::RecordPart;
 use tailpost_encoding::RegistrySchemaId;
-use tailpost_sinks::read_back::RecordPlace;
 
 use super::checksum_set::ChecksumBloomFilter;
 use super::disk_sort::{DiskEntry, DiskSort, SortedEntries, create_temporary_file, struct_as_disk_entry};
 use super::fingerprint::{Fingerprint, Fingerprinter, checksum};
 use super::matching::{TargetRecord, id_or_content_hash};
 use super::reencoder::{ReencodeError, Reencoder, UnencodedPart, schema_id_of};
+use crate::read_back::RecordPlace;
 
 /// Any binary value can seem to begin with a schema's id.
 const MOST_SCHEMAS_OF_TOPIC: usize = 1000;

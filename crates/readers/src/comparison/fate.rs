@@ -3,11 +3,11 @@
 use serde::Serialize;
 use tailpost_config::{ErrorPolicy, Pipeline};
 use tailpost_processors::ProcessError;
-use tailpost_sinks::read_back::{RecordPlace, UnverifiableCause, UnverifiableRange};
 
 use super::CLOCK_SKEW_MS;
 use super::labels::{EventLabel, EventRefusal};
 use super::matching::FoundCopies;
+use crate::read_back::{RecordPlace, UnverifiableCause, UnverifiableRange};
 
 /// Each event has exactly one fate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]

@@ -4,13 +4,13 @@ use jiff::Timestamp;
 use tailpost_config::Pipeline;
 use tailpost_core::receipt::{RowFingerprint, SchemaStamps};
 use tailpost_core::report::error_text::error_chain;
-use tailpost_sinks::read_back::TargetReader;
 
 use super::dead_letters::DeadLetterIndex;
 use super::past::PastEventsComparison;
 use super::tally::FateTally;
 use super::{StartProgress, describe_temporary_file_error};
 use crate::past_events::PastEventSelection;
+use crate::read_back::TargetReader;
 use crate::scan::{EventScan, ScanOutcome};
 
 /// How a look into the target has ended, unless it has failed.

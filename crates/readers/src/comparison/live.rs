@@ -7,14 +7,14 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use tailpost_core::record::Record;
-use tailpost_sinks::RECORD_OVERHEAD;
-use tailpost_sinks::read_back::{RecordPlace, TargetReader};
+use tailpost_sink::RECORD_OVERHEAD;
 
 use super::content::record_content_checksum;
 use super::fingerprint::{Fingerprint, Fingerprinter, checksum};
 use super::live_report::RehearsalReport;
 use super::record_difference::{compare_records, extra_record_difference, missing_record_difference};
 use super::reencoder::Reencoder;
+use crate::read_back::{RecordPlace, TargetReader};
 
 /// The time between two reads of the target.
 pub const ROUND: Duration = Duration::from_millis(250);

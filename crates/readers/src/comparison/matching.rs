@@ -3,10 +3,9 @@
 use std::collections::{HashMap, HashSet, VecDeque};
 use std::io;
 
-use tailpost_sinks::read_back::RecordPlace;
-
 use super::disk_sort::{DiskEntry, DiskSort, SortedEntries, struct_as_disk_entry};
 use super::fingerprint::{Fingerprint, checksum};
+use crate::read_back::RecordPlace;
 
 /// Bounds the search for a similar record if an application gives one id to very many events.
 const MOST_CANDIDATES: usize = 64;

@@ -6,7 +6,6 @@ use std::io;
 
 use tailpost_config::Pipeline;
 use tailpost_core::record::Record;
-use tailpost_sinks::read_back::RecordPlace;
 
 use super::content::record_content_checksum;
 use super::disk_sort::{DiskEntry, DiskSort, SortedEntries, struct_as_disk_entry};
@@ -16,6 +15,7 @@ use super::labels::EventLabelFile;
 use super::matching::MatchedEvent;
 use super::sent_records::has_own_id_header;
 use super::tally::FateTally;
+use crate::read_back::RecordPlace;
 
 const MAY_DIFFER: &str =
     "another relay was sending then, and one of its records may be this event with another key or value";

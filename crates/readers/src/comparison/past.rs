@@ -7,7 +7,6 @@ use tailpost_config::Pipeline;
 use tailpost_core::delivery::DeliveryError;
 use tailpost_core::receipt::SchemaStamps;
 use tailpost_core::record::{OrderingKey, REPLAYED_AT, Record};
-use tailpost_sinks::read_back::{ReadPurpose, StartTimeByTopic, TargetReader, UnverifiableRange};
 
 use super::dead_letters::DeadLetterIndex;
 use super::disk_sort::DiskSort;
@@ -21,6 +20,7 @@ use super::reencoder::{Reencoder, UnencodedPart};
 use super::tally::FateTally;
 use super::{CLOCK_SKEW_MS, MOST_TOPICS, StartProgress};
 use crate::id_list::is_valid_in_id_list;
+use crate::read_back::{ReadPurpose, StartTimeByTopic, TargetReader, UnverifiableRange};
 use crate::scan::{ScanOutcome, ScannedEvent};
 
 const UNRECOGNISABLE_ROW: &str = "its record has no id that the row tells: verify from the log";

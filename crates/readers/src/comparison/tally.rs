@@ -7,11 +7,11 @@ use jiff::Timestamp;
 use serde::Serialize;
 use tailpost_core::record::Record;
 use tailpost_core::record::encoded::RecordPart;
-use tailpost_sinks::read_back::RecordPlace;
 
 use super::fate::{EventFate, ExplainedFate};
 use super::format_bytes_preview;
 use super::labels::EventLabelFile;
+use crate::read_back::RecordPlace;
 
 /// The most records with one id whose values are kept.
 const MOST_COPIES: usize = 8;

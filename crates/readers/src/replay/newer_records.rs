@@ -6,10 +6,10 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use tailpost_config::Pipeline;
 use tailpost_core::record::Record;
-use tailpost_sinks::read_back::{NewerIf, NewestRecordsByKey, ReadPurpose, TargetReader};
 use tokio::sync::mpsc;
 
 use crate::comparison::fingerprint::Fingerprinter;
+use crate::read_back::{NewerIf, NewestRecordsByKey, ReadPurpose, TargetReader};
 
 const MOST_CHECKED_TOPICS: usize = 1000;
 

@@ -7,7 +7,8 @@ use tailpost_core::acks::{Acks, Seq};
 use tailpost_core::record::outgoing::OutgoingRecord;
 use tailpost_core::record::{Header, REPLAYED_AT, Record};
 use tailpost_core::time::calendar::format_rfc3339_millis;
-use tailpost_sinks::{AnySink, ReturnedRecord, Sink, SinkError};
+use tailpost_factories::sinks::AnySink;
+use tailpost_sink::{ReturnedRecord, Sink, SinkError};
 use tokio::time::Instant;
 
 use super::newer_records::{NewerRecordGuard, ReplayedTopics};

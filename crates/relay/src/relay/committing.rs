@@ -2,7 +2,7 @@
 
 use tailpost_core::failpoint;
 use tailpost_core::progress::RecordOutcome;
-use tailpost_sinks::Sink;
+use tailpost_sink::Sink;
 use tokio::time::Instant;
 
 use super::Relay;

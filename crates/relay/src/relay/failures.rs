@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tailpost_core::acks::DeliveryFailure;
 use tailpost_core::delivery::DeliveryErrorKind;
-use tailpost_sinks::SinkError;
+use tailpost_sink::SinkError;
 use tokio::time::Instant;
 
 /// How long to wait for the remaining failure reports of a batch. The broker identifies the refused record in only one

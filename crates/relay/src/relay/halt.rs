@@ -6,7 +6,7 @@ use tailpost_core::acks::{DeliveryFailure, Seq};
 use tailpost_core::delivery::DeliveryError;
 use tailpost_core::report::diagnosis::Diagnosis;
 use tailpost_processors::{DeadLetterError, ProcessError};
-use tailpost_sinks::Sink;
+use tailpost_sink::Sink;
 
 use super::failures::is_permanent;
 use super::{Relay, RelayEnd};

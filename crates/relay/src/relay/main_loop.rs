@@ -8,7 +8,7 @@ use tailpost_core::position::Position;
 use tailpost_core::report::error_text::error_chain;
 use tailpost_core::status::State;
 use tailpost_core::time::timer::sleep_until_or_forever;
-use tailpost_sinks::{Sink, SinkError};
+use tailpost_sink::{Sink, SinkError};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::sync::CancellationToken;

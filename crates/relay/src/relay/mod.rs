@@ -50,7 +50,7 @@ use sent_events::SentEvents;
 use tailpost_config::{DeliveryConfig, ErrorPolicies};
 use tailpost_core::status::PipelineStatus;
 use tailpost_processors::{DeadLetterBuilder, ProcessorChain};
-use tailpost_sinks::{Sink, SinkError};
+use tailpost_sink::{Sink, SinkError};
 use tailpost_stores::audit::AuditSender;
 use tailpost_stores::delivered::DeliveryNotes;
 use tokio::time::Instant;

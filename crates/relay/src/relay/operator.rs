@@ -9,7 +9,7 @@ use tailpost_core::delivery::{DeliveryError, DeliveryErrorKind};
 use tailpost_core::position::EventPosition;
 use tailpost_core::progress::RecordOutcome;
 use tailpost_core::status::{GiveUpRefusal, PipelineStatus, WaitingEvent};
-use tailpost_sinks::Sink;
+use tailpost_sink::Sink;
 use tokio::sync::watch;
 use tokio::time::Instant;
 

@@ -20,7 +20,7 @@ use tailpost_core::report::log_throttle::{LogLineQuota, LogThrottle};
 use tailpost_core::skip::SkipReason;
 use tailpost_core::status::PipelineStatus;
 use tailpost_processors::{DeadLetterBuilder, ProcessError};
-use tailpost_sinks::Sink;
+use tailpost_sink::Sink;
 use tokio::time::Instant;
 
 use super::Relay;

@@ -11,7 +11,7 @@ use tailpost_config::ErrorPolicy;
 use tailpost_core::delivery::DeliveryError;
 use tailpost_core::position::{EventPosition, LogHistory, Position};
 use tailpost_core::progress::RecordOutcome;
-use tailpost_sinks::Sink;
+use tailpost_sink::Sink;
 
 use super::halt::HaltError;
 use super::policy::{KnownRefusedEvent, RecordRefusal};

@@ -14,7 +14,7 @@ use tailpost_core::position::{EventPosition, Position};
 use tailpost_core::progress::{RecordOutcome, WatermarkProgress};
 use tailpost_core::report::diagnosis::Diagnosis;
 use tailpost_core::skip::SkipReason;
-use tailpost_sinks::{ReturnReason, Sink, poll_reports_once};
+use tailpost_sink::{ReturnReason, Sink, poll_reports_once};
 use tokio::sync::watch;
 
 use super::halt::HaltError;

@@ -6,7 +6,7 @@ use tailpost_core::progress::RecordOutcome;
 use tailpost_core::record::outgoing::OutgoingRecord;
 use tailpost_core::skip::SkipReason;
 use tailpost_processors::ProcessOutcome;
-use tailpost_sinks::{RECORD_OVERHEAD, ReturnReason, ReturnedRecord, Sink};
+use tailpost_sink::{RECORD_OVERHEAD, ReturnReason, ReturnedRecord, Sink};
 
 use super::Relay;
 use super::intake::ResumePoint;

@@ -6,7 +6,7 @@
 
 use tailpost_core::position::Position;
 use tailpost_core::status::RequiredAccess;
-use tailpost_sinks::Sink;
+use tailpost_sink::Sink;
 use tailpost_source::CheckpointResponder;
 use tailpost_stores::checkpoints::CheckpointStore;
 use tokio_util::sync::CancellationToken;

@@ -161,8 +161,8 @@ mod tests {
     use tailpost_core::acks::Acks;
     use tailpost_core::position::Lsn;
     use tailpost_core::status::SourceStatus;
-    use tailpost_sinks::SinkError;
-    use tailpost_sinks::kafka::KafkaSink;
+    use tailpost_sink::SinkError;
+    use tailpost_sink_kafka::KafkaSink;
     use tailpost_source::{BatchSender, CheckpointRequest, StartPositionSource};
     use tailpost_source_mysql::MysqlError;
     use tailpost_source_postgres::PostgresError;

@@ -6,7 +6,7 @@ use tailpost_core::report::diagnosis::Diagnosis;
 use tailpost_core::report::error_text::error_chain;
 use tailpost_core::report::shell::quote_for_shell;
 use tailpost_core::status::PipelinePart;
-use tailpost_sinks::SinkError;
+use tailpost_sink::SinkError;
 use tailpost_source::SourceError;
 use tailpost_stores::checkpoints::CheckpointError;
 use tokio::task::JoinError;

@@ -8,7 +8,7 @@ use tailpost_core::batch::LogBatch;
 use tailpost_core::position::Position;
 use tailpost_core::report::error_text::error_chain;
 use tailpost_core::status::{RequiredAccess, SourceStatus};
-use tailpost_sinks::{Sink, SinkError};
+use tailpost_sink::{Sink, SinkError};
 use tailpost_source::{BatchSender, CheckpointRequest, LogChannel, RecoveryOverride, SourceError, StartPositionSource};
 use tailpost_stores::checkpoints::{CheckpointError, CheckpointStore};
 use tokio::sync::{mpsc, watch};

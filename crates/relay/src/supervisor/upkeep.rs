@@ -40,7 +40,7 @@ impl MaintenanceTasks {
         let mut maintenance = Self::default();
         maintenance
             .warnings
-            .spawn(tailpost_sinks::warn_of_risky_settings(pipeline.clone()).in_current_span());
+            .spawn(tailpost_factories::sinks::warn_of_risky_settings(pipeline.clone()).in_current_span());
         maintenance
             .warnings
             .spawn(shared::warn_of_data_loss_settings(pipeline.clone()).in_current_span());

@@ -18,8 +18,8 @@ use tailpost_readers::comparison::live_report::RehearsalReport;
 use tailpost_readers::comparison::record_difference::rejected_event_difference;
 use tailpost_readers::comparison::reencoder::Reencoder;
 use tailpost_readers::comparison::{CLOCK_SKEW_MS, MOST_TOPICS};
+use tailpost_readers::read_back::{ReadPurpose, StartTimeByTopic, TargetReader, UnverifiableCause};
 use tailpost_readers::scan::{EventScan, ScanOutcome, ScannedEvent};
-use tailpost_sinks::read_back::{ReadPurpose, StartTimeByTopic, TargetReader, UnverifiableCause};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 

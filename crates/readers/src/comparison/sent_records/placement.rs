@@ -5,7 +5,8 @@ use std::collections::HashSet;
 use tailpost_clients::kafka::native::calls::partition_for_key;
 use tailpost_config::pipeline::KeyHash;
 use tailpost_core::record::Record;
-use tailpost_sinks::read_back::TopicSample;
+
+use crate::read_back::TopicSample;
 
 /// A partitioner fits if it moves at most one of this many keys. A few keys can come from another producer.
 const KEYS_FOR_ONE_OUTLIER: usize = 20;

@@ -29,7 +29,7 @@ use tailpost_core::position::{
 use tailpost_core::record::Record;
 use tailpost_core::record::outgoing::OutgoingRecord;
 use tailpost_core::skip::{SkipCounts, SkipReason};
-use tailpost_sinks::{ExactlyOnce, FenceFuture, KafkaSinkError, ReturnReason, ReturnedRecord, send_as_plain_record};
+use tailpost_sink::{ExactlyOnce, FenceFuture, KafkaSinkError, ReturnReason, ReturnedRecord, send_as_plain_record};
 use tailpost_stores::audit::AuditHandle;
 
 use super::policy::{KnownRefusedEvent, RecordRefusal};

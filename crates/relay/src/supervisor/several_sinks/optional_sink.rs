@@ -9,7 +9,7 @@ use tailpost_core::position::Position;
 use tailpost_core::report::diagnosis::Diagnosis;
 use tailpost_core::report::error_text::error_chain;
 use tailpost_core::status::RequiredAccess;
-use tailpost_sinks::SinkError;
+use tailpost_sink::SinkError;
 use tailpost_stores::audit::AuditHandle;
 use tokio::sync::{mpsc, watch};
 use tokio::time::sleep;

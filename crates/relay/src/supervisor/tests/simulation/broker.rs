@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use tailpost_core::delivery::{DeliveryErrorKind, RecordFault};
-use tailpost_sinks::{KafkaSinkError, SinkError};
+use tailpost_sink::{KafkaSinkError, SinkError};
 
 use super::delivery::{BatchFate, CommitFate, Delivery, Item};
 use super::log::Kind;

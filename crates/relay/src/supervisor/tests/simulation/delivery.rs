@@ -2,7 +2,7 @@
 
 use tailpost_core::acks::Seq;
 use tailpost_core::delivery::DeliveryErrorKind;
-use tailpost_sinks::SinkError;
+use tailpost_sink::SinkError;
 
 use super::rules::Topic;
 

@@ -10,7 +10,7 @@ use tailpost_config::{ErrorPolicies, ErrorPolicy};
 use tailpost_core::delivery::DeliveryErrorKind;
 use tailpost_core::report::error_text::error_chain;
 use tailpost_core::status::PipelineStatus;
-use tailpost_sinks::SinkError;
+use tailpost_sink::SinkError;
 use tailpost_source::RecoveryOverride;
 use tailpost_stores::audit::AuditHandle;
 use tokio::runtime::{Builder, Runtime};

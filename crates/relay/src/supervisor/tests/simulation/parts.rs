@@ -9,7 +9,7 @@ use tailpost_clients::postgres::PostgresClientError;
 use tailpost_core::acks::{Acks, Seq};
 use tailpost_core::position::Position;
 use tailpost_core::record::outgoing::OutgoingRecord;
-use tailpost_sinks::{ExactlyOnce, FenceFuture, KafkaSinkError, ReturnedRecord, Sink, SinkError, send_as_plain_record};
+use tailpost_sink::{ExactlyOnce, FenceFuture, KafkaSinkError, ReturnedRecord, Sink, SinkError, send_as_plain_record};
 use tailpost_source::{LogChannel, SourceError, SourceOptions};
 use tailpost_source_postgres::PostgresError;
 use tailpost_stores::checkpoints::{CheckpointError, CheckpointStore, FileStoreError, KafkaStoreError};

@@ -11,7 +11,7 @@ use tailpost_core::acks::{Acks, Seq};
 use tailpost_core::delivery::{DeliveryError, DeliveryErrorKind, RecordFault};
 use tailpost_core::position::Position;
 use tailpost_core::record::Record;
-use tailpost_sinks::{KafkaSinkError, RECORD_OVERHEAD, ReturnReason, SinkError};
+use tailpost_sink::{KafkaSinkError, RECORD_OVERHEAD, ReturnReason, SinkError};
 use tokio::sync::Notify;
 
 use super::broker::{Broker, aborted};

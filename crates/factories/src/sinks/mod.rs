@@ -1,0 +1,255 @@
+//! Wraps any type of sink, together with the optional store for dead letters, behind one type.
+
+mod checks;
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+pub use checks::{check_sink_setup, warn_of_risky_settings};
+use tailpost_config as config;
+use tailpost_config::{Pipeline, QueueTarget};
+use tailpost_core::acks::{Acks, Seq};
+use tailpost_core::dead_letter::DeadLetter;
+use tailpost_core::record::outgoing::OutgoingRecord;
+use tailpost_core::status::PipelineStatus;
+use tailpost_sink::dead_letter_store::DeadLetterWriter;
+use tailpost_sink::engine::EngineSink;
+use tailpost_sink::writer_thread::WriterThreadHandle;
+use tailpost_sink::{ExactlyOnce, ReturnedRecord, Sink, SinkError};
+use tailpost_sink_file::{FileLineWriter, StdoutLineWriter};
+use tailpost_sink_http as http;
+use tailpost_sink_kafka::parts::build_kafka_sink_parts;
+use tailpost_sink_kafka::{KafkaSink, KafkaSinkParts, UnknownTopicPolicy};
+use tailpost_sink_queues as queues;
+use tailpost_sink_queues::{RedisExactlyOnceSink, RedisTransactionParts, StreamsToTrim};
+use tailpost_stores::dead_letters::DeadLetterLocation;
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+
+/// Whether the sink can acknowledge a record long before the records that were sent earlier.
+pub fn acks_in_any_order(sink: &config::SinkConfig) -> bool {
+    sink.ordering().is_some()
+}
+
+/// The settings from which a pipeline's sink is created for each session.
+pub struct SinkFactory {
+    target: TargetParts,
+    /// The place of the dead letters, and the name of their pipeline.
+    letters: Option<(DeadLetterLocation, String)>,
+}
+
+enum TargetParts {
+    Kafka(Box<KafkaSinkParts>),
+    Http(Box<config::HttpSinkConfig>),
+    Queue(Box<config::QueueConfig>, StreamsToTrim),
+    RedisExactlyOnce(Arc<RedisTransactionParts>),
+    File(PathBuf),
+    Stdout,
+    /// Standard output for `tailpost tail`. The token is cancelled when the reader goes away.
+    Shown(CancellationToken),
+}
+
+impl SinkFactory {
+    /// Collects the sink's settings. The path of the dead letter file is relative to the state directory; all other
+    /// paths are relative to the working directory.
+    pub fn new(pipeline: &Pipeline, state_dir: &Path) -> Self {
+        let target = match &pipeline.sink {
+            config::SinkConfig::Kafka(kafka) => TargetParts::Kafka(Box::new(build_kafka_sink_parts(pipeline, kafka))),
+            config::SinkConfig::Http(http) => TargetParts::Http(http.clone()),
+            config::SinkConfig::Queue(queue) => match &queue.target {
+                QueueTarget::Redis(redis) if redis.exactly_once => {
+                    let parts = RedisTransactionParts::new(redis, &queue.sending, pipeline);
+                    TargetParts::RedisExactlyOnce(Arc::new(parts))
+                }
+                _ => TargetParts::Queue(queue.clone(), StreamsToTrim::for_pipeline(pipeline)),
+            },
+            config::SinkConfig::File(file) => TargetParts::File(file.path.clone()),
+            config::SinkConfig::Stdout(_) => TargetParts::Stdout,
+        };
+        let letters =
+            DeadLetterLocation::from_pipeline(pipeline, state_dir).map(|place| (place, pipeline.name.clone()));
+        Self { target, letters }
+    }
+
+    /// Settings for printing records to standard output instead of sending them. `closed` is cancelled when the reader
+    /// goes away.
+    pub fn for_tail_command(closed: CancellationToken) -> Self {
+        Self {
+            target: TargetParts::Shown(closed),
+            letters: None,
+        }
+    }
+
+    /// Settings for replaying events while the pipeline may be running. Transactions are off, because they would
+    /// fence the pipeline. There is no dead letter store, and a missing topic fails at once.
+    pub fn for_replay(pipeline: &Pipeline) -> Self {
+        let mut pipeline = pipeline.clone();
+        pipeline.sink.disable_exactly_once();
+        let target = match &pipeline.sink {
+            config::SinkConfig::Kafka(kafka) => TargetParts::Kafka(Box::new(KafkaSinkParts {
+                positions: None,
+                unknown_topics: UnknownTopicPolicy::Reject { except: None },
+                ..build_kafka_sink_parts(&pipeline, kafka)
+            })),
+            _ => Self::new(&pipeline, Path::new("")).target,
+        };
+        Self { target, letters: None }
+    }
+
+    /// Creates a sink for `run --dev`. It stores no dead letter, and no target takes one of its events for another.
+    ///
+    /// # Errors
+    /// As [`Self::create_sink`].
+    pub fn create_dev_sink(&self, acks: Acks, status: &Arc<PipelineStatus>) -> Result<AnySink, SinkError> {
+        Ok(AnySink {
+            dev_acks: Some(acks.clone()),
+            ..self.create_sink_with_store(None, acks, status)?
+        })
+    }
+
+    /// Creates a sink that reports to `acks`. Must be called within a Tokio runtime.
+    ///
+    /// # Errors
+    /// A configured file or client cannot be opened or set up.
+    pub fn create_sink(&self, acks: Acks, status: &Arc<PipelineStatus>) -> Result<AnySink, SinkError> {
+        let store = match &self.letters {
+            Some((location, pipeline)) => DeadLetterWriter::open(location, pipeline)?,
+            None => None,
+        };
+        self.create_sink_with_store(store, acks, status)
+    }
+
+    fn create_sink_with_store(
+        &self,
+        mut store: Option<DeadLetterWriter>,
+        acks: Acks,
+        status: &Arc<PipelineStatus>,
+    ) -> Result<AnySink, SinkError> {
+        // Clear the previous sink's error from the status, because the problem may be over.
+        status.set_sink_problem(None);
+        let of_target = acks.clone();
+        let shown = Arc::clone(status);
+        let target =
+            match &self.target {
+                TargetParts::Kafka(parts) => {
+                    AnyTarget::Kafka(Box::new(KafkaSink::new(parts.as_ref().clone(), of_target, shown)?))
+                }
+                TargetParts::Http(config) => AnyTarget::Engine(http::start(config, of_target, shown)?),
+                TargetParts::Queue(config, streams_to_trim) => {
+                    AnyTarget::Engine(queues::start(config, streams_to_trim, of_target, shown))
+                }
+                // This sink stores its dead letters itself, so that it can do so before each commit.
+                TargetParts::RedisExactlyOnce(parts) => AnyTarget::RedisExactlyOnce(Box::new(
+                    RedisExactlyOnceSink::new(Arc::clone(parts), store.take(), of_target),
+                )),
+                TargetParts::File(path) => {
+                    AnyTarget::Thread(WriterThreadHandle::start(FileLineWriter::open(path)?, of_target, shown))
+                }
+                TargetParts::Stdout => {
+                    AnyTarget::Thread(WriterThreadHandle::start(StdoutLineWriter::default(), of_target, shown))
+                }
+                TargetParts::Shown(closed) => AnyTarget::Thread(WriterThreadHandle::start(
+                    StdoutLineWriter::for_tail_command(closed.clone()),
+                    of_target,
+                    shown,
+                )),
+            };
+        Ok(AnySink {
+            target,
+            dev_acks: None,
+            dead_letter_store: store.map(|store| WriterThreadHandle::start(store, acks, Arc::clone(status))),
+        })
+    }
+}
+
+/// A sink of any type, with its optional store for dead letters.
+pub struct AnySink {
+    target: AnyTarget,
+    /// `None` if dead letters go to the sink's own target.
+    dead_letter_store: Option<WriterThreadHandle<DeadLetter>>,
+    /// `None` unless this is a sink of `run --dev`, which acknowledges its dead letters itself.
+    dev_acks: Option<Acks>,
+}
+
+enum AnyTarget {
+    Kafka(Box<KafkaSink>),
+    /// A target that answers each request, behind the delivery engine.
+    Engine(EngineSink),
+    RedisExactlyOnce(Box<RedisExactlyOnceSink>),
+    /// A target with blocking writes, behind a writer thread.
+    Thread(WriterThreadHandle),
+}
+
+/// Evaluates `$call` with `$sink` bound to the target, whatever its type is.
+macro_rules! with_target {
+    ($target:expr, $sink:ident => $call:expr) => {
+        match $target {
+            AnyTarget::Kafka($sink) => $call,
+            AnyTarget::Engine($sink) => $call,
+            AnyTarget::RedisExactlyOnce($sink) => $call,
+            AnyTarget::Thread($sink) => $call,
+        }
+    };
+}
+
+impl Sink for AnySink {
+    #[inline]
+    fn send(&mut self, seq: Seq, mut outgoing: OutgoingRecord) -> Result<(), ReturnedRecord> {
+        if let Some(acks) = &self.dev_acks {
+            let OutgoingRecord::Record(record) = &mut outgoing else {
+                acks.report_acked(seq);
+                return Ok(());
+            };
+            // Ids begin again after a reset, and a TRUNCATE may leave no trace. So each record has a scope of its own.
+            if let Some(about) = &mut record.about {
+                about.id_scope = Some(format!("dev-{:016x}", rand::random::<u64>()).into());
+            }
+        }
+        match (outgoing, &self.dead_letter_store) {
+            (OutgoingRecord::DeadLetter(dead_letter), Some(store)) => {
+                store.enqueue_record(seq, *dead_letter);
+                Ok(())
+            }
+            (outgoing, _) => with_target!(&mut self.target, sink => sink.send(seq, outgoing)),
+        }
+    }
+
+    fn prepare_upcoming_topics(&mut self, topics: &mut dyn Iterator<Item = Arc<str>>) {
+        with_target!(&mut self.target, sink => sink.prepare_upcoming_topics(topics));
+    }
+
+    async fn ready(&mut self) -> Result<(), SinkError> {
+        with_target!(&mut self.target, sink => sink.ready().await)
+    }
+
+    async fn poll_reports(&mut self) {
+        with_target!(&mut self.target, sink => sink.poll_reports().await);
+    }
+
+    fn flush(&mut self) {
+        with_target!(&mut self.target, sink => sink.flush());
+    }
+
+    fn release_refused_record(&mut self, seq: Seq) {
+        with_target!(&mut self.target, sink => sink.release_refused_record(seq));
+    }
+
+    fn try_cancel_record(&mut self, seq: Seq) -> bool {
+        with_target!(&mut self.target, sink => sink.try_cancel_record(seq))
+    }
+
+    fn try_stop_before(&mut self, seq: Seq) -> bool {
+        with_target!(&mut self.target, sink => sink.try_stop_before(seq))
+    }
+
+    fn as_exactly_once(&mut self) -> Option<&mut dyn ExactlyOnce> {
+        with_target!(&mut self.target, sink => sink.as_exactly_once())
+    }
+
+    async fn close(self, deadline: Instant) -> Result<(), SinkError> {
+        if let Some(store) = self.dead_letter_store {
+            store.stop().await;
+        }
+        with_target!(self.target, sink => sink.close(deadline).await)
+    }
+}

@@ -1,0 +1,265 @@
+//! `producer: direct`: writes the batches of several partitions in one request, which librdkafka cannot.
+//!
+//! The module `machine` decides, and has the rules that make this safe. `driver` does the I/O.
+
+mod batch;
+mod connection;
+mod driver;
+mod login;
+mod machine;
+mod messages;
+mod questions;
+mod settings;
+mod tls;
+mod wire;
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use driver::{SharedMachine, drive};
+use machine::{Goal, Machine, MachineSettings};
+use messages::Code;
+use questions::connect_to_any_broker;
+pub(crate) use questions::{half_commit_warning, list_topics_of_transaction};
+use rdkafka::error::KafkaError;
+use settings::DirectSettings;
+use tailpost_clients::kafka::transaction::{TransactionError, TransactionErrorKind, is_fenced};
+use tailpost_config::KafkaConfig;
+use tailpost_core::record::Record;
+use tailpost_core::report::finding::Finding;
+use tokio::sync::oneshot;
+use tokio::task::JoinHandle;
+use tokio::time::timeout;
+use tokio_util::task::AbortOnDropHandle;
+use tracing::Instrument;
+
+use super::client::{DEFAULT_BATCH_SIZE, SinkProducerContext};
+use super::exactly_once::committing::{TROUBLE, TransactionCall};
+use super::producer::ProducerSettings;
+use super::record_producer::{RecordProducer, TransactionTask};
+use super::request_limit::max_batch_bytes_in_request;
+use super::size::{RecordSizeChecker, single_record_batch_bytes};
+use super::topic_writer::TopicWriter;
+
+const USE_LIBRDKAFKA: &str = "remove `producer: direct` from the sink";
+/// Records wait this long only during a backlog. Otherwise the sink flushes them at once.
+const LINGER: Duration = Duration::from_millis(5);
+/// The records of a short transaction wait for its commit, so that all its partitions are added by one request.
+const LINGER_IN_TRANSACTION: Duration = Duration::from_millis(50);
+
+pub(crate) struct DirectProducer {
+    shared: Arc<SharedMachine>,
+    settings: Arc<DirectSettings>,
+    context: Arc<SinkProducerContext>,
+    kafka: Arc<KafkaConfig>,
+    /// `message.max.bytes` of `client_conf`.
+    client_limit: u64,
+    survives_refusals: bool,
+    task: AbortOnDropHandle<()>,
+}
+
+impl DirectProducer {
+    /// Connects with the first record. Must be called within a runtime.
+    pub(crate) fn new(sink: &ProducerSettings, batch_size: u64, context: &Arc<SinkProducerContext>) -> Self {
+        let settings = Arc::new(DirectSettings::new(&sink.config, sink.transactional));
+        let client_limit = RecordSizeChecker::new(&sink.config).client_limit;
+        let machine = MachineSettings {
+            bootstrap: settings.known_brokers(),
+            is_transactional: sink.transactional,
+            linger: settings.linger.unwrap_or(if sink.transactional {
+                LINGER_IN_TRANSACTION
+            } else {
+                LINGER
+            }),
+            batch_bytes: batch_size.min(max_batch_bytes_in_request(client_limit, &sink.config, "")) as usize,
+            request_bytes: DEFAULT_BATCH_SIZE as usize,
+        };
+        let (shared, task) = start(machine, &settings, context);
+        Self {
+            shared,
+            settings,
+            context: Arc::clone(context),
+            kafka: Arc::clone(&sink.config),
+            client_limit,
+            survives_refusals: sink.survives_refusals,
+            task,
+        }
+    }
+
+    fn check_client_limit(&self, record: &Record) -> Result<(), KafkaError> {
+        if self.client_limit < u64::MAX && single_record_batch_bytes(record) > self.client_limit {
+            return Err(KafkaError::MessageProduction(Code::MessageSizeTooLarge));
+        }
+        Ok(())
+    }
+
+    /// Registers all partitions at once, so that one request finds their leaders.
+    fn add_topic(&self, machine: &mut Machine, name: &Arc<str>, topic: &mut TopicWriter) {
+        for (number, index) in (0..).zip(&mut topic.partitions) {
+            *index = Some(machine.index_of(name, number));
+        }
+        let limit = self.context.lock_destinations().request_limit.min(self.client_limit);
+        machine.settings.request_bytes =
+            max_batch_bytes_in_request(limit, &self.kafka, "").min(DEFAULT_BATCH_SIZE) as usize;
+    }
+
+    /// `waiting` is the status while the step is slow.
+    fn begin(&self, goal: Goal, patience: Duration, waiting: Option<String>) -> TransactionTask {
+        let (sender, mut reached) = oneshot::channel();
+        let mut state = self.shared.lock();
+        state.goal = Some(sender);
+        state.machine.begin(goal);
+        self.shared.changed.notify_one();
+        let context = Arc::clone(&self.context);
+        let result = async move {
+            let mut is_shown = false;
+            loop {
+                if let Ok(result) = timeout(TROUBLE, &mut reached).await {
+                    if is_shown && result == Ok(Ok(())) {
+                        context.end_slow_call();
+                    }
+                    return result.unwrap_or(Err(Code::PurgeQueue));
+                }
+                is_shown |= waiting.clone().is_some_and(|text| context.show_slow_call(text));
+            }
+        };
+        tokio::spawn(async move {
+            timeout(patience, result)
+                .await
+                .unwrap_or(Err(Code::OperationTimedOut))
+                .map_err(to_transaction_error)
+        })
+    }
+}
+
+fn start(
+    machine: MachineSettings,
+    settings: &Arc<DirectSettings>,
+    context: &Arc<SinkProducerContext>,
+) -> (Arc<SharedMachine>, AbortOnDropHandle<()>) {
+    let shared = Arc::new(SharedMachine::new(Machine::new(machine)));
+    let task = tokio::spawn(drive(Arc::clone(&shared), Arc::clone(settings), Arc::clone(context)).in_current_span());
+    (shared, AbortOnDropHandle::new(task))
+}
+
+fn to_transaction_error(code: Code) -> TransactionError {
+    let kind = match code {
+        code if is_fenced(code) => TransactionErrorKind::Fenced,
+        Code::OperationTimedOut => TransactionErrorKind::Unfinished,
+        _ => TransactionErrorKind::Abortable,
+    };
+    TransactionError {
+        kind,
+        code,
+        reason: code.to_string(),
+    }
+}
+
+/// Records without a key share a batch. The next batch goes to a random partition, if possible to one with a leader.
+fn choose_for_keyless(machine: &mut Machine, topic: &mut TopicWriter) -> Option<usize> {
+    let (before, after) = topic
+        .partitions
+        .split_at(rand::random_range(0..topic.partitions.len().max(1)));
+    let mut all = after.iter().chain(before).flatten().copied();
+    topic.keyless = all
+        .clone()
+        .find(|index| machine.has_leader_or_asks_for_it(*index))
+        .or(all.next());
+    topic.keyless
+}
+
+impl RecordProducer for DirectProducer {
+    fn send(&mut self, topic: &mut TopicWriter, record: &mut Record, opaque: usize) -> Result<(), KafkaError> {
+        self.check_client_limit(record)?;
+        let machine = &mut self.shared.lock().machine;
+        if topic.partitions.last() == Some(&None) {
+            self.add_topic(machine, &record.topic, topic);
+        }
+        let index = match topic.choose_partition(record) {
+            Some(number) => usize::try_from(number)
+                .ok()
+                .and_then(|number| *topic.partitions.get(number)?),
+            None if topic
+                .keyless
+                .is_some_and(|index| machine.append_to_open_batch(index, record, opaque)) =>
+            {
+                return Ok(());
+            }
+            None => choose_for_keyless(machine, topic),
+        };
+        if machine.append(
+            index.ok_or(KafkaError::MessageProduction(Code::UnknownPartition))?,
+            record,
+            opaque,
+            Instant::now,
+        ) {
+            self.shared.changed.notify_one();
+        }
+        Ok(())
+    }
+
+    fn send_at_once(&mut self, record: &Record, opaque: usize) -> Result<(), KafkaError> {
+        self.check_client_limit(record)?;
+        if self.survives_refusals && self.shared.lock().machine.has_failed() {
+            let settings = self.shared.lock().machine.settings.clone();
+            (self.shared, self.task) = start(settings, &self.settings, &self.context);
+        }
+        let machine = &mut self.shared.lock().machine;
+        let index = machine.index_of(&record.topic, record.partition.unwrap_or(0));
+        machine.append(index, record, opaque, Instant::now);
+        machine.flush();
+        self.shared.changed.notify_one();
+        Ok(())
+    }
+
+    fn flush(&mut self) {
+        if self.settings.linger.is_none() && self.settings.transactional_id.is_none() {
+            self.stop_holding_records();
+        }
+    }
+
+    fn stop_holding_records(&mut self) {
+        if self.shared.lock().machine.flush() {
+            self.shared.changed.notify_one();
+        }
+    }
+
+    fn add_checkpoint(&mut self, checkpoint: &Record, opaque: usize) -> Result<(), TransactionError> {
+        Ok(self.send_at_once(checkpoint, opaque)?)
+    }
+
+    fn start_call(&mut self, call: TransactionCall, patience: Option<Duration>) -> TransactionTask {
+        let goal = match call {
+            TransactionCall::Init => Goal::Fence,
+            TransactionCall::Commit { .. } => Goal::Commit,
+        };
+        let waiting = call.still_waiting_text(&self.kafka.transactional_id, Code::OperationTimedOut);
+        self.begin(goal, patience.unwrap_or(Duration::MAX), Some(waiting))
+    }
+
+    fn start_abort(&mut self, patience: Duration) -> TransactionTask {
+        self.begin(Goal::Abort, patience, None)
+    }
+
+    fn stop(&mut self) -> Vec<JoinHandle<()>> {
+        self.task.abort();
+        Vec::new()
+    }
+}
+
+/// The line of `tailpost check` that shows whether this producer can log in. The client for the look-ups already has.
+pub(crate) async fn check_login(kafka: &KafkaConfig) -> Finding {
+    const SUBJECT: &str = "producer direct";
+    let settings = DirectSettings::new(kafka, false);
+    let connected = connect_to_any_broker(&settings).await;
+    match connected.and_then(|connection| connection.require_versions(kafka.exactly_once)) {
+        Ok(()) => Finding::good(SUBJECT, "connects and logs in"),
+        Err(error) => Finding::bad(
+            SUBJECT,
+            format!(
+                "cannot write to Kafka at {}: {error}. Remedy: {USE_LIBRDKAFKA}",
+                kafka.brokers
+            ),
+        ),
+    }
+}

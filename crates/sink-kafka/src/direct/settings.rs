@@ -1,0 +1,97 @@
+//! Reads the properties that the direct producer honours. The pipeline file's reader names all others, and the client
+//! for the lookups refuses a wrong value.
+
+use std::collections::HashMap;
+use std::sync::Mutex;
+use std::time::Duration;
+
+use rdkafka::ClientConfig;
+use secrecy::SecretString;
+use tailpost_clients::kafka::brokers::BootstrapBrokers;
+use tailpost_clients::kafka::connection::client_config;
+use tailpost_clients::kafka::login::TokenFeed;
+use tailpost_config::KafkaConfig;
+use tailpost_core::client_cache::ClientCache;
+
+use super::messages::Address;
+use crate::client::transaction_timeout;
+use crate::compression::Codec;
+
+/// Azure drops a connection in silence after four idle minutes, and so do many firewalls a little later.
+const LONGEST_IDLE: Duration = Duration::from_secs(230);
+
+pub(super) struct DirectSettings {
+    brokers: BootstrapBrokers,
+    /// For each broker whose connection has failed, the number of the IP address to begin with.
+    pub(super) first_addresses: Mutex<HashMap<String, usize>>,
+    pub(super) client_id: String,
+    /// The properties that set TLS up; `None` without TLS.
+    pub(super) tls: Option<ClientConfig>,
+    pub(super) login: Option<Login>,
+    pub(super) codec: Option<Codec>,
+    /// `None` unless `client_conf` sets it.
+    pub(super) linger: Option<Duration>,
+    /// `None` if the producer uses no transactions.
+    pub(super) transactional_id: Option<String>,
+    pub(super) transaction_timeout: Duration,
+    /// How long a leader waits for its replicas.
+    pub(super) replication_timeout: Duration,
+    /// The time limit for connecting and logging in.
+    pub(super) connect_timeout: Duration,
+    pub(super) answer_timeout: Duration,
+    pub(super) longest_idle: Duration,
+}
+
+pub(super) struct Login {
+    pub(super) mechanism: String,
+    pub(super) user: String,
+    pub(super) password: SecretString,
+    /// `None` for a login with a password.
+    pub(super) tokens: Option<TokenFeed>,
+    pub(super) memory: ClientCache,
+}
+
+impl DirectSettings {
+    pub(super) fn new(kafka: &KafkaConfig, is_transactional: bool) -> Self {
+        let properties = kafka.client_properties();
+        let text = |name: &str| {
+            properties
+                .iter()
+                .rfind(|(given, _)| *given == name)
+                .map(|(_, value)| *value)
+        };
+        let time = |name| Duration::try_from_secs_f64(text(name)?.parse::<f64>().ok()? / 1000.0).ok();
+        let protocol = text("security.protocol").unwrap_or_default().to_ascii_uppercase();
+        Self {
+            brokers: BootstrapBrokers::from_config(kafka),
+            first_addresses: Mutex::default(),
+            client_id: text("client.id").unwrap_or("tailpost").to_owned(),
+            tls: protocol.ends_with("SSL").then(|| client_config(kafka)),
+            login: protocol.starts_with("SASL").then(|| Login {
+                mechanism: text("sasl.mechanism")
+                    .or(text("sasl.mechanisms"))
+                    .unwrap_or("GSSAPI")
+                    .to_owned(),
+                user: text("sasl.username").unwrap_or_default().to_owned(),
+                password: text("sasl.password").unwrap_or_default().into(),
+                tokens: TokenFeed::join(kafka),
+                memory: kafka.memory.clone(),
+            }),
+            codec: Codec::from_config(kafka),
+            linger: time("linger.ms").or(time("queue.buffering.max.ms")),
+            transactional_id: is_transactional.then(|| kafka.transactional_id.clone()),
+            transaction_timeout: transaction_timeout(kafka),
+            replication_timeout: time("request.timeout.ms").unwrap_or(Duration::from_secs(30)),
+            connect_timeout: time("socket.connection.setup.timeout.ms").unwrap_or(Duration::from_secs(10)),
+            answer_timeout: time("socket.timeout.ms").unwrap_or(Duration::from_secs(60)),
+            longest_idle: match time("connections.max.idle.ms") {
+                Some(Duration::ZERO) => Duration::MAX,
+                given => given.unwrap_or(LONGEST_IDLE),
+            },
+        }
+    }
+
+    pub(super) fn known_brokers(&self) -> Vec<Address> {
+        self.brokers.with_advertised().into_iter().map(Address::from).collect()
+    }
+}

@@ -1,0 +1,106 @@
+//! The Kafka sink's side of the exactly-once contract.
+
+pub(crate) mod budget;
+pub(crate) mod committing;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use rdkafka::producer::Producer as _;
+use tailpost_clients::kafka::checkpoint_topic::ensure_checkpoint_topic;
+use tailpost_clients::kafka::metadata::repeat_until_advertised_broker_answers;
+use tailpost_config::CheckpointTopic;
+use tailpost_core::acks::Seq;
+use tailpost_core::delivery::DeliveryError;
+use tailpost_core::position::Position;
+use tailpost_core::report::finding::Finding;
+use tailpost_sink::{ExactlyOnce, FenceFuture, SinkError};
+use tokio::time::sleep;
+
+use super::client::transaction_timeout;
+use super::direct::half_commit_warning;
+use super::{KafkaSink, RETRY};
+
+impl ExactlyOnce for KafkaSink {
+    fn fence_older_instances(&mut self) -> FenceFuture<'_> {
+        Box::pin(self.init_transactions())
+    }
+
+    /// Half of the transaction timeout. The other half is left for the commit itself.
+    fn max_commit_delay(&self) -> Duration {
+        transaction_timeout(&self.settings.config) / 2
+    }
+
+    fn stop_holding_records(&mut self) {
+        self.reports.lock_producer().stop_holding_records();
+    }
+
+    fn commit(&mut self, seq: Seq, position: &Position) {
+        if let Some(transactions) = &mut self.transactions {
+            transactions.start_commit(&self.reports, seq, position);
+        }
+    }
+}
+
+impl KafkaSink {
+    async fn init_transactions(&mut self) -> Result<(), SinkError> {
+        let Some(transactions) = &self.transactions else {
+            return Ok(());
+        };
+        // Check the checkpoint topic before fencing: an instance without access must not stop an instance that works.
+        let ready = self.wait_for_checkpoint_topic(&transactions.positions.topic);
+        self.reports.await_while_handling_reports(ready).await?;
+        let producer = Arc::clone(&self.producer);
+        let topic = transactions.positions.topic.name.clone();
+        let connected = tokio::task::spawn_blocking(move || {
+            repeat_until_advertised_broker_answers(|limit| {
+                producer
+                    .context()
+                    .bootstrap
+                    .fetch_metadata(producer.client(), Some(&topic), limit)
+            });
+        });
+        // This step only saves time, so its failure does not matter.
+        let _ = self.reports.await_while_handling_reports(connected).await;
+        let warning = half_commit_warning(&self.settings.config);
+        let warning = self.reports.await_while_handling_reports(Box::pin(warning)).await;
+        let text = warning.as_ref().map(|warning| warning.diagnosis.to_string());
+        if self.settings.status.set_sink_warning(text) {
+            warning.iter().for_each(Finding::log);
+        }
+        if let Some(transactions) = &mut self.transactions {
+            transactions.start_init_transactions(&self.reports);
+            let settled = transactions.wait_for_transaction_call(&self.producer, &self.settings.acks);
+            self.reports.await_while_handling_reports(settled).await?;
+        }
+        Ok(())
+    }
+
+    /// Waits until the checkpoint topic exists.
+    async fn wait_for_checkpoint_topic(&self, topic: &CheckpointTopic) -> Result<(), DeliveryError> {
+        let context = self.producer.context();
+        loop {
+            let admin = self.admin.clone();
+            let wanted = topic.clone();
+            let looked = tokio::task::spawn_blocking(move || {
+                let admin = admin.reuse_or_create_client()?;
+                ensure_checkpoint_topic(&admin, &wanted).map(|()| admin.provider())
+            });
+            let error = match looked.await {
+                Ok(Ok(provider)) => {
+                    context.bootstrap.set_provider(provider);
+                    context.remember_destination_topic(&Arc::from(topic.name.as_str()));
+                    context.set_wait_reason(None);
+                    return Ok(());
+                }
+                Ok(Err(error)) => error,
+                Err(panic) => tailpost_clients::kafka::metadata::unavailable_error(panic.to_string()).into(),
+            };
+            if let Some(refusal) = context.producer_failure() {
+                return Err(refusal);
+            }
+            context.set_wait_reason(Some(error.into_wait_reason_if_transient()?));
+            sleep(RETRY).await;
+        }
+    }
+}

@@ -1,0 +1,181 @@
+//! Creates the sink's producers, and probes the brokers while they do not answer.
+
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use rdkafka::producer::{BaseProducer, Producer as _, ProducerContext};
+use tailpost_clients::kafka::admin::LazyKafkaAdmin;
+use tailpost_clients::kafka::bootstrap_state::BootstrapState;
+use tailpost_clients::kafka::login::TokenRenewingClient;
+use tailpost_clients::kafka::native::queue::SignalPipe;
+use tailpost_clients::kafka::native::tuning::{ThrottleListener, create_producer_with_overrides};
+use tailpost_clients::kafka::wait_reason::SinkWaitReason;
+use tailpost_config as config;
+use tailpost_config::pipeline::KafkaProducer;
+use tailpost_core::acks::Acks;
+use tailpost_core::status::PipelineStatus;
+use tailpost_sink::KafkaSinkError;
+use tokio::net::unix::pipe;
+use tokio::task::JoinHandle;
+use tokio::time::{Instant, sleep};
+
+use super::client::{SinkProducerContext, is_linger_configured, producer_config};
+use super::diagnosis::producer_activity::ProducerActivity;
+use super::diagnosis::reachability::fetch_cluster_metadata;
+use super::direct::DirectProducer;
+use super::error::producer_creation_error;
+use super::librdkafka::LibrdkafkaProducer;
+use super::librdkafka::pipelining::in_flight_limit_overrides;
+use super::record_producer::RecordProducer;
+use super::reports::DeliveryReportQueue;
+use super::{RETRY, diagnosis};
+
+const PROBE: Duration = Duration::from_secs(3);
+/// The brokers are probed after this long without a delivery report.
+const SILENCE: Duration = Duration::from_secs(5);
+
+/// librdkafka's client. With `producer: direct` it makes only the look-ups. [`DeliveryReportQueue`] polls its reports.
+pub(crate) type Producer<C = SinkProducerContext> = TokenRenewingClient<BaseProducer<C>>;
+
+/// A producer that is shared with the threads that make blocking calls to the brokers.
+pub(crate) type SharedProducer = Arc<Producer>;
+
+/// The settings that all producers of one sink share.
+#[derive(Clone)]
+pub(crate) struct ProducerSettings {
+    pub(crate) config: Arc<config::KafkaConfig>,
+    pub(crate) max_events: usize,
+    /// Whether records travel in transactions.
+    pub(crate) transactional: bool,
+    /// Whether the producer goes on after a refused record. That keeps the order only with one record in flight.
+    pub(crate) survives_refusals: bool,
+    pub(crate) names_partitions: bool,
+    pub(crate) acks: Acks,
+    pub(crate) status: Arc<PipelineStatus>,
+}
+
+impl ProducerSettings {
+    /// Creates a producer and the receiver of its reports. Must be called within a runtime.
+    ///
+    /// # Errors
+    /// When librdkafka rejects `client_conf`.
+    pub(crate) fn create_producer(
+        &self,
+        batch_size: u64,
+    ) -> Result<(SharedProducer, DeliveryReportQueue), KafkaSinkError> {
+        let context = SinkProducerContext::new(
+            self.acks.clone(),
+            Arc::clone(&self.status),
+            BootstrapState::new(&self.config),
+            self.transactional,
+            self.names_partitions,
+        );
+        let producer = Arc::new(self.create_client(batch_size, context)?);
+        let (signal, arrived) = pipe::pipe().map_err(|error| KafkaSinkError::Client {
+            reason: error.to_string(),
+        })?;
+        let signal = SignalPipe::new(signal);
+        let writer: Box<dyn RecordProducer> = match self.config.producer {
+            KafkaProducer::Librdkafka => Box::new(LibrdkafkaProducer::new(self, batch_size, &producer, &signal)),
+            KafkaProducer::Direct => Box::new(DirectProducer::new(self, batch_size, producer.context())),
+        };
+        let reports = DeliveryReportQueue::new(&producer, signal, arrived, writer);
+        Ok((producer, reports))
+    }
+
+    /// Whether records wait for `linger.ms` even without a backlog: see the module `linger`.
+    pub(crate) fn has_fixed_linger(&self) -> bool {
+        self.transactional || is_linger_configured(&self.config)
+    }
+
+    /// # Errors
+    /// When librdkafka rejects `client_conf`.
+    pub(crate) fn create_client<C: ProducerContext + ThrottleListener>(
+        &self,
+        batch_size: u64,
+        context: C,
+    ) -> Result<Producer<C>, KafkaSinkError> {
+        let mut config = producer_config(&self.config, self.max_events, batch_size, self.transactional);
+        if self.survives_refusals {
+            config
+                .set("enable.gapless.guarantee", "false")
+                .remove("queue.buffering.max.ms")
+                .set("linger.ms", "0");
+        }
+        let producer = create_producer_with_overrides(config, in_flight_limit_overrides(&self.config), context)
+            .map_err(|error| producer_creation_error(&error, &self.config))?;
+        Ok(TokenRenewingClient::new(producer, &self.config))
+    }
+
+    /// Spawns a task that probes the brokers and diagnoses stalls until the producer is dropped. Must be called within
+    /// a runtime.
+    pub(crate) fn spawn_broker_probe(&self, producer: &SharedProducer, admin: &LazyKafkaAdmin) -> JoinHandle<()> {
+        let activity = Arc::clone(&producer.context().activity);
+        let probe = probe_brokers(Arc::downgrade(producer), activity, Arc::clone(&self.config));
+        let questions = diagnosis::ask_each_broker_while_stalled(Arc::downgrade(producer));
+        let diagnosis = diagnosis::watch_for_stalls(Arc::downgrade(producer), Arc::clone(&self.config), admin.clone());
+        tokio::spawn(async move {
+            tokio::join!(probe, diagnosis, questions);
+        })
+    }
+}
+
+/// Sends metadata requests while the brokers seem unreachable or no reports arrive. librdkafka does not report that
+/// brokers are back, and does not always notice that they are gone.
+async fn probe_brokers(producer: Weak<Producer>, activity: Arc<ProducerActivity>, kafka: Arc<config::KafkaConfig>) {
+    let mut silence = DeliveryReportTimer::default();
+    loop {
+        sleep(RETRY).await;
+        let doubted = activity.doubted.swap(false, Ordering::Relaxed);
+        let is_silent = silence.take_timeout_if_elapsed(&activity, Instant::now());
+        // Clear the flag before the request, so that a failure during the request is not lost.
+        let unreachable = activity.unreachable.swap(false, Ordering::Relaxed);
+        if !unreachable && !doubted && !is_silent {
+            continue;
+        }
+        let Some(producer) = producer.upgrade() else { return };
+        let kafka = Arc::clone(&kafka);
+        let asked = tokio::task::spawn_blocking(move || {
+            let context = producer.context();
+            let bootstrap = &context.bootstrap;
+            // The producer's request waits behind its records, or at a frozen broker. A new client's request does not.
+            let answered = bootstrap.fetch_metadata(producer.client(), None, PROBE).is_ok()
+                || !unreachable && fetch_cluster_metadata(&kafka, PROBE).is_ok();
+            // An answer clears only the report of unreachable brokers: the status may show another problem.
+            if !answered {
+                context.set_wait_reason(Some(SinkWaitReason::NoAnswer));
+            } else if unreachable {
+                context.note_answer();
+            }
+            answered
+        });
+        if !asked.await.unwrap_or(false) {
+            activity.unreachable.store(true, Ordering::Relaxed);
+        }
+    }
+}
+
+/// Measures how long no delivery report has arrived although records are in flight.
+#[derive(Debug, Default)]
+struct DeliveryReportTimer {
+    reports: u64,
+    since: Option<Instant>,
+}
+
+impl DeliveryReportTimer {
+    /// Returns true once for each period of [`SILENCE`] without a delivery report.
+    fn take_timeout_if_elapsed(&mut self, activity: &ProducerActivity, now: Instant) -> bool {
+        let reports = activity.reports.load(Ordering::Relaxed);
+        if reports != self.reports || activity.outstanding_record_count() == 0 {
+            *self = Self { reports, since: None };
+            return false;
+        }
+        let since = *self.since.get_or_insert(now);
+        let is_long = now - since >= SILENCE;
+        if is_long {
+            self.since = None;
+        }
+        is_long
+    }
+}

@@ -1,0 +1,158 @@
+//! The sinks for queues. Each is a client behind the [delivery engine](tailpost_sink::engine).
+
+mod awaited_topics;
+mod aws;
+mod message;
+mod nats;
+mod pubsub;
+mod rabbitmq;
+mod redis;
+mod shared_connection;
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+pub use nats::build_headers as build_nats_headers;
+pub use redis::{ABSENT as ABSENT_IN_REDIS, RedisExactlyOnceSink, RedisTransactionParts, StreamsToTrim};
+use tailpost_config::{AwsService, Pipeline, QueueConfig, QueueTarget};
+use tailpost_core::acks::Acks;
+use tailpost_core::record::Record;
+use tailpost_core::report::finding::{Finding, FindingLevel};
+use tailpost_core::status::PipelineStatus;
+use tailpost_sink::engine::{BatchLimits, BatchTopics, ConcurrencyLimit, EngineSettings, EngineSink, RecordsPerKey};
+use tokio::time::timeout;
+
+/// The size limit for a batch. A larger record is sent alone, so that its refusal concerns no other record.
+const BATCH_BYTES: u64 = 1 << 20;
+/// For targets whose requests have one topic: events for several topics usually come mixed.
+const ONE_TOPIC: BatchTopics = BatchTopics::One { look_ahead: 1000 };
+/// How long `tailpost check` waits for one target.
+const CHECK: Duration = Duration::from_secs(30);
+
+/// Creates a sink that delivers at least once. Must be called within a Tokio runtime.
+pub fn start(
+    config: &QueueConfig,
+    streams_to_trim: &StreamsToTrim,
+    acks: Acks,
+    status: Arc<PipelineStatus>,
+) -> EngineSink {
+    let settings = |bytes, topics, per_key| EngineSettings {
+        limits: BatchLimits {
+            events: config.sending.batch_size,
+            bytes,
+            topics,
+            per_key,
+        },
+        concurrency: ConcurrencyLimit::fixed(config.sending.concurrency),
+        retry: config.sending.retry,
+    };
+    match &config.target {
+        QueueTarget::Nats(nats) => {
+            let longest = nats.max_in_flight_per_key;
+            let settings = settings(BATCH_BYTES, BatchTopics::Any, RecordsPerKey::OneOrRun { longest });
+            if nats.jetstream {
+                EngineSink::start(
+                    nats::JetstreamClient::new(nats, settings.retry.attempt_timeout),
+                    settings,
+                    acks,
+                    status,
+                )
+            } else {
+                EngineSink::start(nats::CoreNatsClient::new(nats), settings, acks, status)
+            }
+        }
+        QueueTarget::Rabbitmq(rabbitmq) => {
+            let settings = settings(
+                BATCH_BYTES,
+                BatchTopics::Any,
+                RecordsPerKey::AtMost(rabbitmq.max_in_flight_per_key),
+            );
+            EngineSink::start(rabbitmq::RabbitmqClient::new(rabbitmq), settings, acks, status)
+        }
+        QueueTarget::Aws(aws) => {
+            let settings = settings(
+                aws.max_message_bytes,
+                ONE_TOPIC,
+                RecordsPerKey::AtMost(aws.max_in_flight_per_key),
+            );
+            EngineSink::start(aws::AwsSender::new(aws), settings, acks, status)
+        }
+        QueueTarget::Pubsub(pubsub) => {
+            let settings = settings(BATCH_BYTES, ONE_TOPIC, RecordsPerKey::OnlyThatKey);
+            EngineSink::start(
+                pubsub::PubsubSender::new(pubsub, &config.sending.ordering),
+                settings,
+                acks,
+                status,
+            )
+        }
+        QueueTarget::Redis(redis) => {
+            let client = redis::RedisStreamsClient::new(redis, streams_to_trim.clone(), Arc::clone(&status));
+            // A `MULTI` adds all entries of a stream or none, so it may have several of one key.
+            let settings = settings(BATCH_BYTES, client.allowed_topics_per_batch(), RecordsPerKey::Unlimited);
+            EngineSink::start(client, settings, acks, status)
+        }
+    }
+}
+
+/// Logs in to the target, and looks at the topics that the pipeline file names. Sends no message.
+pub async fn check_queue_sink(
+    config: &QueueConfig,
+    pipeline: &Pipeline,
+    topics: &BTreeSet<String>,
+    sampled: &[Record],
+) -> Vec<Finding> {
+    let looking = async {
+        match &config.target {
+            QueueTarget::Nats(nats) => nats::check_nats_sink(nats, pipeline, topics).await,
+            // The topic of a sampled record begins with its exchange, so it is no routing key.
+            QueueTarget::Rabbitmq(rabbitmq) => {
+                rabbitmq::check_rabbitmq_sink(rabbitmq, &pipeline.literal_topics()).await
+            }
+            QueueTarget::Aws(aws) => {
+                let mut findings = aws::check_aws_sink(aws, pipeline, topics).await?;
+                findings.extend(aws::moved_headers_warning(aws, pipeline, sampled));
+                Ok(findings)
+            }
+            QueueTarget::Pubsub(pubsub) => {
+                pubsub::check_pubsub_sink(pubsub, &config.sending.ordering, pipeline, topics).await
+            }
+            QueueTarget::Redis(redis) => redis::check_redis_sink(redis, topics).await,
+        }
+    };
+    let text = match timeout(CHECK, Box::pin(looking)).await {
+        Ok(Ok(findings)) => return findings.into_iter().chain(reordering_warning(config)).collect(),
+        Ok(Err(error)) => error.text,
+        Err(_) => format!("the target does not answer within {CHECK:?}. Remedy: check the server and the network"),
+    };
+    vec![Finding::bad(format!("sink {}", config.id), text)]
+}
+
+/// The warnings of [`check_queue_sink`]. A failure needs no warning, because the sink itself reports it.
+pub async fn check_risky_settings(config: &QueueConfig, pipeline: &Pipeline) -> Vec<Finding> {
+    let mut findings = match &config.target {
+        QueueTarget::Rabbitmq(rabbitmq) => rabbitmq::non_persistent_warning(rabbitmq)
+            .into_iter()
+            .chain(reordering_warning(config))
+            .collect(),
+        // SQS stores every message that it acknowledges.
+        QueueTarget::Aws(aws) if aws.service == AwsService::Sqs => Vec::from_iter(reordering_warning(config)),
+        _ => check_queue_sink(config, pipeline, &pipeline.literal_topics(), &[]).await,
+    };
+    findings.retain(|finding| finding.verdict == FindingLevel::Warning);
+    findings
+}
+
+fn reordering_warning(config: &QueueConfig) -> Option<Finding> {
+    let most = match &config.target {
+        QueueTarget::Rabbitmq(rabbitmq) => rabbitmq.max_in_flight_per_key,
+        QueueTarget::Aws(aws) => aws.max_in_flight_per_key,
+        QueueTarget::Nats(_) | QueueTarget::Pubsub(_) | QueueTarget::Redis(_) => return None,
+    };
+    let text = format!(
+        "`max_in_flight_per_key: {most}`: if the target does not take an event, later events of its key can overtake \
+         it. Remedy: remove that setting if consumers need the order"
+    );
+    (most > 1).then(|| Finding::warning(format!("sink {}", config.id), text))
+}

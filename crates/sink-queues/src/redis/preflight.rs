@@ -1,0 +1,135 @@
+//! The checks of `tailpost check` for Redis.
+
+use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
+
+use tailpost_clients::redis::{RedisConnection, RedisNodes, hash_slot, reply_text};
+use tailpost_config::{RedisConfig, RedisTopology};
+use tailpost_core::delivery::DeliveryError;
+use tailpost_core::report::finding::Finding;
+use tailpost_core::report::plural::count_of;
+
+use super::{entry, trim};
+
+const SAMPLE_NAMES: u32 = 1000;
+
+pub(crate) async fn check_redis_sink(
+    config: &RedisConfig,
+    topics: &BTreeSet<String>,
+) -> Result<Vec<Finding>, DeliveryError> {
+    let nodes = RedisNodes::new(config.clone());
+    let mut findings = Vec::new();
+    let mut seen = Vec::<RangeInclusive<u16>>::new();
+    // An event can name any stream, so made-up names lead to the other primaries of a cluster.
+    for topic in topics
+        .iter()
+        .cloned()
+        .chain((0..SAMPLE_NAMES).map(|number| number.to_string()))
+    {
+        let stream = entry::stream_key(config, &topic);
+        if !seen.iter().any(|slots| slots.contains(&hash_slot(&stream))) {
+            let (mut connection, slots) = nodes.connect_to_primary_of_key(&stream).await?;
+            findings.extend(check_server_setup(&mut connection, config).await?);
+            seen.extend(slots);
+        }
+    }
+    for topic in topics {
+        let stream = entry::stream_key(config, topic);
+        let (mut connection, _) = nodes.connect_to_primary_of_key(&stream).await?;
+        let Some(answer) = connection
+            .run_command_if_allowed(redis::cmd("TYPE").arg(&stream))
+            .await?
+        else {
+            continue;
+        };
+        let about = format!("stream {stream}");
+        findings.push(
+            match (
+                entry::require_stream_or_missing_key(&stream, &answer),
+                reply_text(&answer).as_deref(),
+            ) {
+                (Err(error), _) => Finding::bad(about, error.text),
+                (Ok(()), Some("none")) => {
+                    Finding::good(about, "does not exist; it is created when the first event comes")
+                }
+                (Ok(()), _) => Finding::good(about, "exists"),
+            },
+        );
+    }
+    Ok(findings)
+}
+
+async fn check_server_setup(
+    connection: &mut RedisConnection,
+    config: &RedisConfig,
+) -> Result<Vec<Finding>, DeliveryError> {
+    let name = format!("Redis {}", connection.address);
+    let mut findings = vec![Finding::good(&name, "accepts the login")];
+    trim::check_server_supports_max_age(connection, config).await?;
+    let info = connection.fetch_info("default").await?;
+    let replicas = info.numeric_field::<u32>("connected_slaves");
+    let mut bad = |text: String| findings.push(Finding::bad(&name, text));
+    if info.text_field("role") == Some("slave") {
+        bad("is a replica, expected the primary. Remedy: correct `url` of the sink".to_owned());
+    }
+    if info.text_field("cluster_enabled") == Some("1") && !matches!(config.topology, RedisTopology::Cluster) {
+        bad("is a node of a cluster. Remedy: set `cluster: true` in the sink".to_owned());
+    }
+    if let Some(replicas) = replicas.filter(|replicas| *replicas < config.wait.replicas) {
+        let wanted = config.wait.replicas;
+        bad(format!(
+            "has {replicas}, expected {wanted}. Remedy: start them, or lower `wait_for_replicas`",
+            replicas = count_of(replicas, "replicas")
+        ));
+    }
+    let has_no_file = info.text_field("aof_enabled") == Some("0");
+    if has_no_file && config.wait.fsync {
+        bad("has no append-only file, which `wait_for_fsync` needs. Remedy: set `appendonly yes`".to_owned());
+    }
+    let mut warn = |text: &str| findings.push(Finding::warning(&name, text));
+    let syncs = config.wait.fsync
+        || connection
+            .fetch_setting("appendfsync")
+            .await?
+            .is_none_or(|when| when == "always");
+    // A primary that restarts without its data also empties its replicas.
+    if has_no_file || (config.wait.replicas == 0 && !syncs) {
+        warn(
+            "acknowledges records before they are on disk. Remedy: set `appendonly yes`, and `appendfsync always` or \
+             `wait_for_fsync`",
+        );
+    }
+    let with_stopped = connection.count_replicas_known_to_sentinels().await;
+    if with_stopped.max(replicas.map(u64::from)) > Some(config.wait.replicas.into()) {
+        warn(
+            "has more replicas than `wait_for_replicas`, so a fail-over after a crash, or to a replica that has \
+             not caught up, can lose acknowledged records. Remedy: raise `wait_for_replicas`",
+        );
+    }
+    if matches!(config.topology, RedisTopology::Sentinel(_))
+        && (info.was_info_command_denied()
+            || connection
+                .run_command_if_allowed(redis::cmd("WAIT").arg(0).arg(1))
+                .await?
+                .is_none())
+    {
+        warn(
+            "refuses INFO or WAIT, so a planned fail-over can lose records. Remedy: allow the user \
+             `+info +wait` on every server",
+        );
+    }
+    if config.trim.is_some() {
+        warn(
+            "trims entries by the sink's `max_length` or `max_age`, read or not. Remedy: keep that limit above any \
+             backlog of a consumer",
+        );
+    }
+    if info
+        .text_field("maxmemory_policy")
+        .is_some_and(|policy| policy.starts_with("allkeys"))
+        && info.text_field("maxmemory") != Some("0")
+    {
+        warn("may evict whole streams when its memory is full. Remedy: set `maxmemory-policy noeviction`");
+    }
+    Ok(findings)
+}
