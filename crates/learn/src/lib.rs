@@ -3,6 +3,7 @@
 //! Rows and records go in, and settings and doubts come out. Nothing here reads a server, a file or a variable.
 
 pub mod field;
+pub mod mapping;
 pub mod placeholder;
 pub mod records;
 pub mod remarks;

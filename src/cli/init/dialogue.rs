@@ -2,6 +2,7 @@
 
 use std::io::{self, BufRead, IsTerminal};
 
+use tailpost_learn::mapping::Dialogue;
 use tailpost_learn::remarks::Remarks;
 
 use super::error::InitError;
@@ -44,25 +45,6 @@ impl UserDialogue {
         self.doubts.iter().map(|doubt| format!("# Unsure: {doubt}\n")).collect()
     }
 
-    /// Like [`Self::ask_user_to_choose`], but takes the first flag with a doubt if nobody answers.
-    pub(super) fn ask_user_or_choose_first(&mut self, problem: &str, first_name: &str, flags: &[String]) -> usize {
-        self.ask_user_to_choose(problem, flags).unwrap_or_else(|_| {
-            self.add_warning(format!(
-                "The file uses `{first_name}`, but {problem}. Add {}.",
-                flags.join(", or ")
-            ));
-            0
-        })
-    }
-
-    /// Like [`Self::ask_user_to_choose`], but goes on with the first flag if nobody answers, so that the SQL can be printed.
-    pub(super) fn ask_user_or_fail_later(&mut self, problem: &str, flags: &[String]) -> usize {
-        self.ask_user_to_choose(problem, flags).unwrap_or_else(|error| {
-            self.unanswered = Some(error);
-            0
-        })
-    }
-
     /// Lets the user choose one of `flags`, and returns its index. So each answer can also be given on the command line.
     pub(super) fn ask_user_to_choose(&mut self, problem: &str, flags: &[String]) -> Result<usize, InitError> {
         if let Some(answers) = &mut self.answers {
@@ -86,6 +68,23 @@ impl UserDialogue {
         Err(InitError::Unanswered {
             problem: problem.to_owned(),
             flags: flags.join(", or "),
+        })
+    }
+}
+
+impl Dialogue for UserDialogue {
+    fn warn(&mut self, text: String) {
+        self.add_warning(text);
+    }
+
+    fn ask_user(&mut self, problem: &str, flags: &[String]) -> Option<usize> {
+        self.ask_user_to_choose(problem, flags).ok()
+    }
+
+    fn ask_user_or_fail_later(&mut self, problem: &str, flags: &[String]) -> usize {
+        self.ask_user_to_choose(problem, flags).unwrap_or_else(|error| {
+            self.unanswered = Some(error);
+            0
         })
     }
 }

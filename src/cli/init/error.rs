@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use tailpost_config::dsn::DsnError;
+use tailpost_learn::mapping::MappingError;
 use tailpost_source::SourceError;
 
 use crate::cli::shared::new_file::NewFileError;
@@ -42,12 +43,6 @@ pub(super) enum InitError {
     )]
     NoSuchTable { name: String },
     #[error(
-        "column `{column}` has the type `oid`, so the log has only the number of a large object, and not its content. \
-         Remedy: store the content in a column of type text, jsonb or bytea. In Hibernate, replace @Lob by \
-         @Column(columnDefinition = \"text\")"
-    )]
-    LargeObject { column: String },
-    #[error(
         "neither `{name}` nor the oplog has a document that shows the outbox's fields. Remedy: let the application write one \
          event. Or add --new-outbox for the usual fields"
     )]
@@ -55,20 +50,26 @@ pub(super) enum InitError {
     #[error("cannot write {}", path.display())]
     Write { path: PathBuf, source: io::Error },
     #[error(transparent)]
+    Mapping(#[from] MappingError),
+    #[error(transparent)]
     Output(#[from] NewFileError),
 }
 
 impl InitError {
     pub(super) fn exit_code(&self) -> ExitCode {
         ExitCode::from(match self {
-            Self::Usage(_) | Self::Dsn(_) | Self::NoDatabase | Self::NoSuchTable { .. } => BAD_CONFIG,
+            Self::Usage(_)
+            | Self::Mapping(MappingError::InvalidOption(_))
+            | Self::Dsn(_)
+            | Self::NoDatabase
+            | Self::NoSuchTable { .. } => BAD_CONFIG,
             Self::Source(_)
             | Self::Unanswered { .. }
             | Self::Hidden
             | Self::NoDocuments { .. }
             | Self::NoVisibleOutbox
             | Self::UnansweredWithoutRows(_)
-            | Self::LargeObject { .. }
+            | Self::Mapping(MappingError::NoPayloadColumn { .. } | MappingError::LargeObject { .. })
             | Self::Write { .. }
             | Self::Output(_) => FAILURE,
         })

@@ -5,11 +5,11 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use tailpost_config::pipeline::FieldForm;
 use tailpost_learn::field::{EventField, name_contains_any_part};
+use tailpost_learn::mapping::ColumnMapping;
 use tailpost_processors::stored_header_values;
 use tailpost_source::discovery::{FoundColumn, StoredType};
 
 use super::dialogue::UserDialogue;
-use super::mapping::ColumnMapping;
 
 pub(super) struct StoredForms {
     pub(super) payload: FieldForm,

@@ -9,7 +9,6 @@ mod evidence;
 mod file;
 mod forms;
 mod kafka_url;
-mod mapping;
 mod processor;
 mod report;
 mod switch;

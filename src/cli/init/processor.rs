@@ -5,6 +5,7 @@ use tailpost_config::pipeline::FieldForm;
 use tailpost_convert::yaml::{YamlMapping, YamlNode};
 use tailpost_core::row::Table;
 use tailpost_learn::field::{ColumnChoice, EventField, matches_any_ignoring_affixes};
+use tailpost_learn::mapping::ColumnMapping;
 use tailpost_learn::placeholder::{field_source_node, format_placeholder, text_node_with_dollars_escaped};
 use tailpost_learn::remarks::quoted_list;
 use tailpost_source::discovery::{FoundColumn, FoundTable, OutboxPlan, StoredType};
@@ -12,7 +13,6 @@ use tailpost_source::discovery::{FoundColumn, FoundTable, OutboxPlan, StoredType
 use super::dialogue::UserDialogue;
 use super::error::InitError;
 use super::forms::StoredForms;
-use super::mapping::ColumnMapping;
 use super::table_choice::{has_columns, recognize_library_layout};
 use super::target::{SinkTarget, SinkType};
 use super::{InitArguments, topic, warnings};

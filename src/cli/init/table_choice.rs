@@ -6,6 +6,7 @@ use regex::{Captures, Regex};
 use tailpost_config::TableLayout;
 use tailpost_config::pipeline::column_names_match_loosely;
 use tailpost_learn::field::{EventField, name_contains_any_part};
+use tailpost_learn::mapping::Dialogue;
 use tailpost_learn::remarks::quoted_list;
 use tailpost_source::discovery::{FoundTable, StoredType};
 

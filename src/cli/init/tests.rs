@@ -2,13 +2,13 @@
 
 use tailpost_convert::yaml::YamlMapping;
 use tailpost_learn::field::EventField;
+use tailpost_learn::mapping::ColumnMapping;
 use tailpost_learn::waiting::{ConditionSyntax, SentMarks};
 use tailpost_source::discovery::{FoundColumn, FoundTable, RowGroup, StoredType};
 
 use super::dialogue::UserDialogue;
 use super::forms::StoredForms;
 use super::kafka_url::KafkaUrl;
-use super::mapping::ColumnMapping;
 use super::table_choice::{TableChoice, choose_outbox_table};
 use super::target::SinkType;
 use super::topic::add_topic_rule;

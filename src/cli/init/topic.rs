@@ -9,11 +9,11 @@ use bytes::Bytes;
 use tailpost_config::syntax::route::compile_anchored;
 use tailpost_convert::yaml::{YamlMapping, YamlNode};
 use tailpost_learn::field::EventField;
+use tailpost_learn::mapping::ColumnMapping;
 use tailpost_learn::placeholder::{format_placeholder, text_node_with_dollars_escaped};
 use tailpost_source::discovery::{FoundColumn, StoredType};
 
 use super::dialogue::UserDialogue;
-use super::mapping::ColumnMapping;
 use super::target::SinkType;
 
 /// Debezium's default, so that its consumers find the same topics.

@@ -7,6 +7,7 @@ use jiff::Timestamp;
 use tailpost_config::pipeline::FieldForm;
 use tailpost_core::time::future::{SampledTimes, TimeColumnType, columns_with_future_times};
 use tailpost_learn::field::{EventField, matches_any_ignoring_affixes, name_contains_any_part};
+use tailpost_learn::mapping::{ColumnMapping, has_structured_content};
 use tailpost_learn::remarks::quoted_list;
 use tailpost_processors::stored_header_values;
 use tailpost_source::discovery::{FirstStart, FoundColumn, FoundTable, ServerSetup, StoredType};
@@ -14,7 +15,6 @@ use tailpost_source::discovery::{FirstStart, FoundColumn, FoundTable, ServerSetu
 use super::dialogue::UserDialogue;
 use super::file::PipelineFileDraft;
 use super::forms::StoredForms;
-use super::mapping::{ColumnMapping, has_structured_content};
 
 /// Parts of the names of the columns in which a poller keeps its progress.
 const PROGRESS: &str = "status state publish process sent dispatch deliver attempt retr lock error";

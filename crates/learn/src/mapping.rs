@@ -6,13 +6,50 @@ use std::collections::BTreeMap;
 use serde_json::{Map, Value};
 use tailpost_config::lowercase_alphanumerics;
 use tailpost_config::pipeline::FieldForm;
-use tailpost_learn::field::{ColumnChoice, EventField, matches_any_ignoring_affixes, name_contains_any_part};
-use tailpost_learn::remarks::quoted_list;
 use tailpost_source::discovery::{FoundColumn, FoundTable, StoredType};
 
-use super::NONE;
-use super::dialogue::UserDialogue;
-use super::error::InitError;
+use crate::field::{ColumnChoice, EventField, NONE, matches_any_ignoring_affixes, name_contains_any_part};
+use crate::remarks::quoted_list;
+
+/// The user, who settles what the names and the rows leave open. Each choice is one of `flags`, and is given as its index.
+pub trait Dialogue {
+    /// Adds a point in which the file may be wrong.
+    fn warn(&mut self, text: String);
+
+    /// `None` if nobody answers.
+    fn ask_user(&mut self, problem: &str, flags: &[String]) -> Option<usize>;
+
+    /// Takes the first flag with a warning if nobody answers.
+    fn ask_user_or_choose_first(&mut self, problem: &str, first_name: &str, flags: &[String]) -> usize {
+        self.ask_user(problem, flags).unwrap_or_else(|| {
+            self.warn(format!(
+                "The file uses `{first_name}`, but {problem}. Add {}.",
+                flags.join(", or ")
+            ));
+            0
+        })
+    }
+
+    /// Goes on with the first flag if nobody answers, so that the SQL can be printed. No file may then be written.
+    fn ask_user_or_fail_later(&mut self, problem: &str, flags: &[String]) -> usize;
+}
+
+#[derive(Debug, thiserror::Error)]
+pub enum MappingError {
+    #[error("{0}")]
+    InvalidOption(String),
+    #[error(
+        "`{table}` has no column of text, JSON or bytes for a payload. Remedy: add --column payload=COLUMN, or --table \
+         with another table, or --new-outbox"
+    )]
+    NoPayloadColumn { table: String },
+    #[error(
+        "column `{column}` has the type `oid`, so the log has only the number of a large object, and not its content. \
+         Remedy: store the content in a column of type text, jsonb or bytea. In Hibernate, replace @Lob by \
+         @Column(columnDefinition = \"text\")"
+    )]
+    LargeObject { column: String },
+}
 
 /// Parts of the names of ids that do not identify an aggregate.
 const TECHNICAL_IDS: &str =
@@ -22,21 +59,21 @@ const TECHNICAL_IDS: &str =
 const CONTEXT_IDS: &str = "tenant correlation user org company workspace session transaction tx type status topic \
     routing partition source producer consumer process node app service owner parent event message";
 
-pub(super) struct ColumnMapping<'t> {
-    pub(super) table: &'t FoundTable,
+pub struct ColumnMapping<'t> {
+    pub table: &'t FoundTable,
     /// The column or JSON path of each decided field; `None` if the field has none.
     decided: BTreeMap<EventField, Option<String>>,
     /// The array with the headers' names, if the column of the headers has only their values.
-    pub(super) header_names: Option<&'t FoundColumn>,
+    pub header_names: Option<&'t FoundColumn>,
     given: Vec<ColumnChoice>,
 }
 
 impl<'t> ColumnMapping<'t> {
-    pub(super) fn infer_from_table(
+    pub fn infer_from_table(
         table: &'t FoundTable,
         given: &[ColumnChoice],
-        dialogue: &mut UserDialogue,
-    ) -> Result<Self, InitError> {
+        dialogue: &mut dyn Dialogue,
+    ) -> Result<Self, MappingError> {
         let mut mapping = Self {
             table,
             decided: BTreeMap::new(),
@@ -68,14 +105,14 @@ impl<'t> ColumnMapping<'t> {
         mapping.guess_record_key_if_unmapped(dialogue);
         let mut used = EventField::ALL.into_iter().filter_map(|field| mapping.column(field));
         if let Some(column) = used.find(|column| column.stored_as == StoredType::LargeObject) {
-            return Err(InitError::LargeObject {
+            return Err(MappingError::LargeObject {
                 column: column.name.clone(),
             });
         }
         Ok(mapping)
     }
 
-    fn apply_column_option(&mut self, mut choice: ColumnChoice) -> Result<(), InitError> {
+    fn apply_column_option(&mut self, mut choice: ColumnChoice) -> Result<(), MappingError> {
         let arrays = choice.column.as_deref().and_then(|column| column.split_once(','));
         if let (EventField::Headers, Some((names, values))) = (choice.field, arrays) {
             self.header_names = self
@@ -91,37 +128,37 @@ impl<'t> ColumnMapping<'t> {
     }
 
     /// The form that `--column` names for the field.
-    pub(super) fn given_form(&self, field: EventField) -> Option<FieldForm> {
+    pub fn given_form(&self, field: EventField) -> Option<FieldForm> {
         self.given.iter().rfind(|choice| choice.field == field)?.form
     }
 
     /// Whether `--column` has decided the field.
-    pub(super) fn is_given(&self, field: EventField) -> bool {
+    pub fn is_given(&self, field: EventField) -> bool {
         self.given.iter().any(|choice| choice.field == field)
     }
 
     /// Whether `--column` has named a key, or has said that there is none.
-    pub(super) fn is_key_given(&self) -> bool {
+    pub fn is_key_given(&self) -> bool {
         self.is_given(EventField::Key) || self.is_given(EventField::AggregateId)
     }
 
     /// The field that gives a record its key.
-    pub(super) fn key_field(&self) -> EventField {
+    pub fn key_field(&self) -> EventField {
         self.column_path(EventField::Key)
             .map_or(EventField::AggregateId, |_| EventField::Key)
     }
 
-    pub(super) fn column_path(&self, field: EventField) -> Option<&str> {
+    pub fn column_path(&self, field: EventField) -> Option<&str> {
         self.decided.get(&field)?.as_deref()
     }
 
     /// `None` also if the field is a member of a JSON column.
-    pub(super) fn column(&self, field: EventField) -> Option<&'t FoundColumn> {
+    pub fn column(&self, field: EventField) -> Option<&'t FoundColumn> {
         let name = self.column_path(field)?;
         self.table.columns.iter().find(|column| column.name == name)
     }
 
-    pub(super) fn unused_columns(&self) -> impl Iterator<Item = &'t FoundColumn> {
+    pub fn unused_columns(&self) -> impl Iterator<Item = &'t FoundColumn> {
         self.table.columns.iter().filter(|column| self.is_unused(column))
     }
 
@@ -142,7 +179,7 @@ impl<'t> ColumnMapping<'t> {
         self.decided.entry(field).or_insert_with(|| Some(column.name.clone()));
     }
 
-    fn find_payload_column(&self, dialogue: &mut UserDialogue) -> Result<&'t FoundColumn, InitError> {
+    fn find_payload_column(&self, dialogue: &mut dyn Dialogue) -> Result<&'t FoundColumn, MappingError> {
         const FIELD: EventField = EventField::Payload;
         let has_no_other_meaning = |column: &&FoundColumn| {
             EventField::Headers
@@ -178,7 +215,7 @@ impl<'t> ColumnMapping<'t> {
                 return Ok(only);
             }
             ([], [only]) => {
-                dialogue.add_warning(format!(
+                dialogue.warn(format!(
                     "Only its type or content shows that `{0}` is the payload. Confirm it with --column payload={0}.",
                     only.name
                 ));
@@ -207,9 +244,8 @@ impl<'t> ColumnMapping<'t> {
             ))
         });
         let Some(likeliest) = candidates.first() else {
-            return Err(InitError::Unanswered {
-                problem: format!("`{table}` has no column of text, JSON or bytes for a payload"),
-                flags: "--column payload=COLUMN, or --table with another table, or --new-outbox".to_owned(),
+            return Err(MappingError::NoPayloadColumn {
+                table: table.to_string(),
             });
         };
         let problem = format!("it is unclear which column of `{table}` has the payload");
@@ -269,10 +305,10 @@ impl<'t> ColumnMapping<'t> {
         }
     }
 
-    fn map_field_with_warning(&mut self, field: EventField, path: &str, risk: &str, dialogue: &mut UserDialogue) {
+    fn map_field_with_warning(&mut self, field: EventField, path: &str, risk: &str, dialogue: &mut dyn Dialogue) {
         self.decided.entry(field).or_insert_with(|| {
             let field = field.name();
-            dialogue.add_warning(format!(
+            dialogue.warn(format!(
                 "`{path}` gives the {field}, but {risk}. Confirm it with --column {field}={path}."
             ));
             Some(path.to_owned())
@@ -310,7 +346,7 @@ impl<'t> ColumnMapping<'t> {
     }
 
     /// Takes a column such as `change_type`, if no column has a usual name for the event type.
-    fn guess_event_type_column(&mut self, dialogue: &mut UserDialogue) {
+    fn guess_event_type_column(&mut self, dialogue: &mut dyn Dialogue) {
         let is_type = |column: &&FoundColumn| {
             matches!(column.stored_as, StoredType::ShortText | StoredType::LongText)
                 && lowercase_alphanumerics(&column.name).ends_with("type")
@@ -372,7 +408,7 @@ impl<'t> ColumnMapping<'t> {
         }
     }
 
-    fn map_field_by_column_name(&mut self, field: EventField, dialogue: &mut UserDialogue) {
+    fn map_field_by_column_name(&mut self, field: EventField, dialogue: &mut dyn Dialogue) {
         if self.decided.contains_key(&field) {
             return;
         }
@@ -388,7 +424,7 @@ impl<'t> ColumnMapping<'t> {
             let (field, name) = (field.name(), &column.name);
             let advice = (!is_unreadable).then(|| format!(" To use it, add --column {field}={name}."));
             let advice = advice.unwrap_or_default();
-            dialogue.add_warning(format!("`{name}` does not give the {field}, because {reason}.{advice}"));
+            dialogue.warn(format!("`{name}` does not give the {field}, because {reason}.{advice}"));
             false
         });
         let best = best_ranked_columns(named.into_iter());
@@ -410,19 +446,18 @@ impl<'t> ColumnMapping<'t> {
         }
     }
 
-    fn ask_for_column_or_skip(&mut self, field: EventField, candidates: &[&FoundColumn], dialogue: &mut UserDialogue) {
+    fn ask_for_column_or_skip(&mut self, field: EventField, candidates: &[&FoundColumn], dialogue: &mut dyn Dialogue) {
         let mut flags = format_column_options(field, candidates);
         flags.push(format!("--column {}={NONE}", field.name()));
-        let answer =
-            dialogue.ask_user_to_choose(&format!("it is unclear which column has the {}", field.name()), &flags);
-        if answer.is_err() {
-            dialogue.add_warning(format!(
+        let answer = dialogue.ask_user(&format!("it is unclear which column has the {}", field.name()), &flags);
+        if answer.is_none() {
+            dialogue.warn(format!(
                 "No column clearly has the {}, so the file names none. Add {}.",
                 field.name(),
                 flags.join(", or ")
             ));
         }
-        let chosen = answer.ok().and_then(|index| candidates.get(index));
+        let chosen = answer.and_then(|index| candidates.get(index));
         self.decided.insert(field, chosen.map(|column| column.name.clone()));
     }
 
@@ -442,7 +477,7 @@ impl<'t> ColumnMapping<'t> {
     }
 
     /// Looks for the field's clearest names in the JSON objects of the headers and the payload.
-    fn map_field_to_json_member(&mut self, field: EventField, dialogue: &mut UserDialogue) {
+    fn map_field_to_json_member(&mut self, field: EventField, dialogue: &mut dyn Dialogue) {
         let find_in = |holder| {
             let column = self
                 .column(holder)
@@ -466,7 +501,7 @@ impl<'t> ColumnMapping<'t> {
         }
     }
 
-    fn guess_record_key_if_unmapped(&mut self, dialogue: &mut UserDialogue) {
+    fn guess_record_key_if_unmapped(&mut self, dialogue: &mut dyn Dialogue) {
         const FIELD: EventField = EventField::AggregateId;
         if self.decided.contains_key(&EventField::Key) {
             return;
@@ -510,12 +545,12 @@ impl<'t> ColumnMapping<'t> {
 }
 
 /// Checks a `--column` against the table, and returns the name in the table's own case.
-fn resolve_column_option(table: &FoundTable, choice: &ColumnChoice) -> Result<Option<String>, InitError> {
+fn resolve_column_option(table: &FoundTable, choice: &ColumnChoice) -> Result<Option<String>, MappingError> {
     use EventField::{AggregateId, AggregateType, EventType, Payload};
     let names = || table.columns.iter().map(|column| column.name.as_str());
     let field = choice.field.name();
     let refuse = |reason: &str| {
-        InitError::Usage(format!(
+        MappingError::InvalidOption(format!(
             "--column {field}: {reason}: expected one of {}",
             quoted_list(names())
         ))
@@ -537,7 +572,7 @@ fn resolve_column_option(table: &FoundTable, choice: &ColumnChoice) -> Result<Op
 }
 
 /// Whether the column's type or its values show structured content, as opposed to a name or an id.
-pub(super) fn has_structured_content(column: &FoundColumn) -> bool {
+pub fn has_structured_content(column: &FoundColumn) -> bool {
     match column.stored_as {
         StoredType::Json | StoredType::LargeObject => true,
         StoredType::Binary => !column.is_unique && !name_contains_any_part(&column.name, "id key hash version"),
