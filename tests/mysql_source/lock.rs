@@ -25,7 +25,7 @@ use crate::support::relay::Relay;
 use crate::support::{ANY_OUTBOX, DEADLINE, Db, Event, eventually, over_each};
 
 /// How long the server keeps the lock of a silent connection.
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The source of a bed's pipeline, run alone. It must ask the test for its checkpoint.
 struct Bench {
@@ -130,7 +130,7 @@ fn the_lock_is_held_while_the_source_waits_for_its_start_position(db: Db) {
             answer.code == 503 && answer.body.contains("in use by connection"),
             "{answer:?}"
         );
-        asked.elapsed() > PATIENCE + Duration::from_secs(3)
+        asked.elapsed() > TIMEOUT + Duration::from_secs(3)
     });
     bench.answer();
     bench.bed.door.open().unwrap().emit(&Event::of("1"));

@@ -59,12 +59,12 @@ fn run<S: AsRef<OsStr>>(
 
 /// Holds every test's `check` to the rule for `ok` lines. It counts words, because names and paths have any length.
 fn assert_ok_lines_are_short(stdout: &str) {
-    const MOST_WORDS: usize = 18;
+    const MAX_WORDS: usize = 18;
     for line in stdout.lines().filter(|line| line.starts_with("  ok    ")) {
         let text = line.split_once(": ").map_or(line, |(_subject, text)| text);
         assert!(
-            text.split(' ').count() <= MOST_WORDS && !text.contains(". ") && !text.contains("Remedy"),
-            "expected one sentence of at most {MOST_WORDS} words, without a remedy: {line}"
+            text.split(' ').count() <= MAX_WORDS && !text.contains(". ") && !text.contains("Remedy"),
+            "expected one sentence of at most {MAX_WORDS} words, without a remedy: {line}"
         );
     }
 }

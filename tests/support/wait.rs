@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 pub const DEADLINE: Duration = Duration::from_secs(60);
 /// The first and the longest pause between checks. The pause grows so that a long wait uses little CPU.
 const POLL: Duration = Duration::from_millis(5);
-const LONGEST_POLL: Duration = Duration::from_millis(50);
+const MAX_POLL: Duration = Duration::from_millis(50);
 
 /// Waits until `condition` holds.
 ///
@@ -25,7 +25,7 @@ pub fn reaches(goal: u64, what: &str, mut count: impl FnMut() -> u64) {
     let mut reached = count();
     while reached < goal {
         reached = found(DEADLINE, &format!("{goal} {what}; there are {reached}"), || {
-            sleep(LONGEST_POLL / 2);
+            sleep(MAX_POLL / 2);
             Some(count()).filter(|now| *now > reached)
         });
     }
@@ -48,6 +48,6 @@ pub fn found<T>(deadline: Duration, what: &str, mut search: impl FnMut() -> Opti
             deadline.as_secs()
         );
         sleep(poll);
-        poll = (poll + poll / 4).min(LONGEST_POLL);
+        poll = (poll + poll / 4).min(MAX_POLL);
     }
 }

@@ -21,7 +21,7 @@ const TICK: Duration = Duration::from_millis(1);
 const TRANSACTIONS: u64 = 5_000;
 /// The old rows for one round: twice as many as the clean-up can delete in that time.
 const OLD_ROWS: u64 = 60_000;
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 const POLL: Duration = Duration::from_millis(50);
 const COUNT_ALL: &str = "SELECT count(*) FROM kept";
 const COUNT_OLD: &str = "SELECT count(*) FROM kept WHERE created_at < '2021-01-01'";
@@ -160,7 +160,7 @@ fn measure_one(
     let drains = pace::drain(bench, database, [&cleaning, plain], (row, title))?;
     results
         .verdicts
-        .push(targets::rate(&drains, [0, 1], pace::LEAST_DRAIN_RATIO));
+        .push(targets::rate(&drains, [0, 1], pace::MIN_DRAIN_RATIO));
     results.comparisons.push(drains);
     Ok(())
 }
@@ -203,8 +203,8 @@ fn round(
     database.run(&insert)?;
     let begun = Instant::now();
     while bench.broker.count(&pipeline.topic)? == published || cleans && database.rows(COUNT_OLD)? >= OLD_ROWS {
-        if begun.elapsed() > PATIENCE {
-            let (what, seconds) = ("no event or no clean-up".to_owned(), PATIENCE.as_secs());
+        if begun.elapsed() > TIMEOUT {
+            let (what, seconds) = ("no event or no clean-up".to_owned(), TIMEOUT.as_secs());
             return Err(BenchError::Late { what, seconds });
         }
         thread::sleep(POLL);

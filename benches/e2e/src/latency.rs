@@ -30,10 +30,10 @@ const FEWEST_EVENTS: u64 = 1_000 + COLD as u64;
 /// Length of a warm-up round, which does not count.
 const WARM_UP: Duration = Duration::from_secs(1);
 /// The JVMs compile other code for small requests than for a backlog.
-const SHORTEST_WARM_UP: Duration = Duration::from_secs(60);
+const MIN_WARM_UP: Duration = Duration::from_secs(60);
 const QUICK_ROUND: Duration = Duration::from_millis(500);
 /// Time allowed for the last events of a round to arrive.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 /// Number of samples at the start of a round that do not count, because caches and connections are cold.
 const COLD: usize = 100;
 /// The usual rates.
@@ -180,7 +180,7 @@ pub fn in_turn(
                 medians += round.p50;
                 counted.rounds.extend(is_settled.then_some(round));
             }
-            let is_warm = began.elapsed() > SHORTEST_WARM_UP && !settling.goes_on(medians);
+            let is_warm = began.elapsed() > MIN_WARM_UP && !settling.goes_on(medians);
             is_settled = is_settled || bench.settings.quick || is_warm;
         }
         latencies.push(Latency {
@@ -268,10 +268,10 @@ fn receive(consumer: &BaseConsumer, first: u64, count: u64, failed: &AtomicBool)
             Some(Err(KafkaError::PartitionEOF(_))) | None => {}
             Some(Err(error)) => return Err(error).tried("read events"),
         }
-        if heard.elapsed() > PATIENCE {
+        if heard.elapsed() > TIMEOUT {
             return Err(BenchError::Late {
                 what: format!("{missing} of {count} events"),
-                seconds: PATIENCE.as_secs(),
+                seconds: TIMEOUT.as_secs(),
             });
         }
     }

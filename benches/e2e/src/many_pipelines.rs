@@ -18,7 +18,7 @@ const PIPELINES: [u64; 3] = [1, 10, 100];
 const EVENTS: u64 = 500_000;
 const IDLE: Duration = Duration::from_secs(5);
 /// Time allowed for all pipelines to start streaming.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The backlog of each pipeline, for each number of pipelines.
 pub fn backlogs() -> [u64; 3] {
@@ -91,12 +91,12 @@ fn idling(bench: &Bench, backlog: &RefCell<Backlog<'_>>, count: u64) -> Result<U
     let names = pipelines.iter().map(|pipeline| pipeline.topic.clone()).collect();
     let _topics = bench.broker.topics(names, 1)?;
     let mut running = bench.tailpost.start(&pipelines)?;
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     while (backlog.borrow_mut().readers()? as u64) < count {
         if Instant::now() > deadline {
             return Err(BenchError::Late {
                 what: format!("{count} pipelines that stream"),
-                seconds: PATIENCE.as_secs(),
+                seconds: TIMEOUT.as_secs(),
             });
         }
         thread::sleep(Duration::from_millis(50));

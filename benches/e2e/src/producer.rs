@@ -20,7 +20,7 @@ use crate::warm::Settling;
 pub const NAME: &str = "a bare producer";
 /// The first argument that makes this program run as the producer.
 pub const ARGUMENT: &str = "produce";
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Produces a backlog's records to a new topic, then verifies its content. The verification is not timed.
 pub fn verified(bench: &Bench, name: &str, all: &Expected) -> Result<Usage, BenchError> {
@@ -89,7 +89,7 @@ pub fn main(arguments: &[String]) -> Result<(), BenchError> {
     // Keep the client's default linger for full throughput. Only pings turn it off.
     let producer = connect(address, &[])?;
     produce(&producer, topic, numbers, payload)?;
-    producer.flush(PATIENCE).tried("wait for the acks")
+    producer.flush(TIMEOUT).tried("wait for the acks")
 }
 
 /// A producer with the connector's guarantees.

@@ -8,7 +8,7 @@ use crate::bench::Bench;
 use crate::error::{BenchError, Tried};
 use crate::pipeline::Pipeline;
 
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Runs a pipeline with a backlog, and returns the seconds until its first event is visible.
 pub fn until_visible(bench: &Bench, pipeline: Pipeline) -> Result<f64, BenchError> {
@@ -22,10 +22,10 @@ pub fn until_visible(bench: &Bench, pipeline: Pipeline) -> Result<f64, BenchErro
             Some(Err(KafkaError::PartitionEOF(_))) | None => {}
             Some(Err(error)) => return Err(error).tried("wait for the first event"),
         }
-        if started.elapsed() > PATIENCE {
+        if started.elapsed() > TIMEOUT {
             return Err(BenchError::Late {
                 what: "a first event".to_owned(),
-                seconds: PATIENCE.as_secs(),
+                seconds: TIMEOUT.as_secs(),
             });
         }
     }

@@ -179,7 +179,7 @@ fn verdict(row: &str, what: String, ratios: &[f64], bound: Bound, beside: String
     }
 }
 
-fn memory(of: &Comparison, side: &Side, most_megabytes: f64) -> Verdict {
+fn memory(of: &Comparison, side: &Side, max_megabytes: f64) -> Verdict {
     let (middle, highest) = (
         side.median(|run| run.peak_rss_bytes as f64) / 1e6,
         side.peak_rss() as f64 / 1e6,
@@ -187,9 +187,9 @@ fn memory(of: &Comparison, side: &Side, most_megabytes: f64) -> Verdict {
     Verdict {
         row: of.row.clone(),
         what: "the highest peak memory of all runs".to_owned(),
-        target: format!("at most {most_megabytes} MB"),
+        target: format!("at most {max_megabytes} MB"),
         measured: format!("{highest:.1} MB (median {middle:.1})"),
-        met: highest <= most_megabytes,
+        met: highest <= max_megabytes,
         beside: Some(of.describe(side)),
     }
 }

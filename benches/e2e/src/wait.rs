@@ -5,15 +5,15 @@ use std::time::{Duration, Instant};
 
 use crate::error::BenchError;
 
-const PATIENCE: Duration = Duration::from_secs(180);
+const TIMEOUT: Duration = Duration::from_secs(180);
 
 pub fn wait_until(what: &str, mut is_done: impl FnMut() -> Result<bool, BenchError>) -> Result<(), BenchError> {
     let since = Instant::now();
     while !is_done()? {
-        if since.elapsed() > PATIENCE {
+        if since.elapsed() > TIMEOUT {
             return Err(BenchError::Late {
                 what: what.to_owned(),
-                seconds: PATIENCE.as_secs(),
+                seconds: TIMEOUT.as_secs(),
             });
         }
         sleep(Duration::from_millis(100));

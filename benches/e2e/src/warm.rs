@@ -3,7 +3,7 @@
 /// A value counts as an improvement if it is below this fraction of the best value so far.
 const FALLS: f64 = 0.95;
 /// The warm-up ends after this many rounds in a row without improvement. A single round could be a disturbance.
-const PATIENCE: usize = 2;
+const TIMEOUT: usize = 2;
 /// Maximum number of rounds: on a shared machine, the value may never settle.
 const ROUNDS: usize = 12;
 
@@ -33,7 +33,7 @@ impl Settling {
             self.since_best = 0;
         }
         self.best = self.best.min(value);
-        self.since_best < PATIENCE && self.rounds < ROUNDS
+        self.since_best < TIMEOUT && self.rounds < ROUNDS
     }
 }
 

@@ -22,7 +22,7 @@ use crate::{Rows, Snapshot};
 
 pub const BATCH_EVENTS: usize = 1024;
 /// The time between two log lines about the progress.
-pub const REPORT: Duration = Duration::from_secs(30);
+pub const PROGRESS_INTERVAL: Duration = Duration::from_secs(30);
 
 /// Hands over the rows after the diverted position. Returns false if the source's stream ended first.
 pub async fn send_remaining_rows(
@@ -211,7 +211,7 @@ impl<'a> RowSender<'a> {
             self.unsent = Some(self.build_batch());
             self.send_unless_stalled().await?;
         }
-        if self.reported.elapsed() >= REPORT {
+        if self.reported.elapsed() >= PROGRESS_INTERVAL {
             self.log_progress("continues");
         }
         Ok(())

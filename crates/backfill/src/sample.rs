@@ -12,7 +12,7 @@ use tailpost_source::SourceError;
 pub struct WantedRows<'a> {
     pub most: usize,
     /// No further row is kept once the rows have this size.
-    pub most_bytes: usize,
+    pub max_bytes: usize,
     /// A condition as in `start.backfill.where`; `None` for all rows.
     pub condition: Option<&'a str>,
 }

@@ -22,8 +22,8 @@ use super::unmarked_rows::RowsNotMarkedDelivered;
 use super::{CleanupContext, OutboxCleaner, table_index, timestamp_ago};
 
 /// The most old rows of a table that are compared with the notes one by one.
-const MOST_COMPARED: u64 = 100_000;
-const MOST_NAMED_TABLES: usize = 5;
+const MAX_COMPARED: u64 = 100_000;
+const MAX_NAMED_TABLES: usize = 5;
 
 impl OutboxCleaner {
     pub(crate) async fn count_and_report_old_undelivered_rows(
@@ -38,7 +38,7 @@ impl OutboxCleaner {
             let condition = cleaned.old_rows_sql_filter(until);
             let count = connection.count_rows(&cleaned.table, &condition).await?;
             if count > 0 {
-                let clauses = format!("{condition} LIMIT {MOST_COMPARED}");
+                let clauses = format!("{condition} LIMIT {MAX_COMPARED}");
                 unnoted.add_rows(at, &cleaned.select_rows(connection, &cleaned.prints, &clauses).await?.0)?;
             }
             old_rows.push(count);
@@ -57,7 +57,7 @@ impl OutboxCleaner {
         }
         let mut counts = Vec::new();
         for (at, old) in old_rows.into_iter().enumerate() {
-            let beyond_compared = old.saturating_sub(unnoted.noted[at]) * u64::from(old > MOST_COMPARED);
+            let beyond_compared = old.saturating_sub(unnoted.noted[at]) * u64::from(old > MAX_COMPARED);
             counts.push(unnoted.count_unfiltered(at)?.max(beyond_compared));
         }
         self.report_undeleted_row_counts(&nonzero_counts_by_table(tables, counts.into_iter()));
@@ -105,7 +105,7 @@ impl OutboxCleaner {
         let replays = Vec::from_iter(replays).join(" and ");
         let tables = counts
             .iter()
-            .take(MOST_NAMED_TABLES)
+            .take(MAX_NAMED_TABLES)
             .map(|(name, count)| format!("{count} in `{name}`"));
         let text = (rows > 0).then(|| {
             format!(

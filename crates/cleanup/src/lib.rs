@@ -37,19 +37,19 @@ use tailpost_stores::delivered::{DeliveryNote, DeliveryNotes, NoteId};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep};
 
-const SHORTEST_PAUSE: Duration = Duration::from_secs(1);
-const LONGEST_PAUSE: Duration = Duration::from_secs(60);
+const MIN_PAUSE: Duration = Duration::from_secs(1);
+const MAX_PAUSE: Duration = Duration::from_secs(60);
 /// The bounds of the rate of deletes, unless the pipeline file names one.
-const LEAST_ROWS_PER_SECOND: u32 = 5_000;
-const MOST_ROWS_PER_SECOND: u32 = 20_000;
+const MIN_ROWS_PER_SECOND: u32 = 5_000;
+const MAX_ROWS_PER_SECOND: u32 = 20_000;
 /// The most rows of dead letters that wait to be listed for the other sinks.
-const MOST_PARTLY_DELIVERED: usize = 65_536;
+const MAX_PARTLY_DELIVERED: usize = 65_536;
 const CHECKPOINT_POLL: Duration = Duration::from_millis(100);
-/// After a scan, the next one waits this many times as long as the scan took, but at most `LONGEST_REST`.
+/// After a scan, the next one waits this many times as long as the scan took, but at most `MAX_REST`.
 const REST_FACTOR: u32 = 50;
-const LONGEST_REST: Duration = Duration::from_secs(3600);
+const MAX_REST: Duration = Duration::from_secs(3600);
 /// The time between two warnings about the same failure.
-const REMINDER: Duration = Duration::from_secs(600);
+const WARNING_INTERVAL: Duration = Duration::from_secs(600);
 
 /// The things that every part of one pipeline's clean-up needs.
 #[derive(Clone)]
@@ -74,7 +74,7 @@ impl CleanupContext {
         let source = pipeline.source.clone();
         let cleanup = pipeline.cleanup.clone()?;
         let status = Arc::clone(status);
-        let (partly_delivered, rows) = mpsc::channel(MOST_PARTLY_DELIVERED);
+        let (partly_delivered, rows) = mpsc::channel(MAX_PARTLY_DELIVERED);
         let (notes, keeping) = DeliveryNotes::new(pipeline, &cleanup, state_dir, &status, partly_delivered);
         let replayed = ReplayedRowsFile::new(state_dir, pipeline);
         let listing = replayed.clone().list_partly_delivered_rows(rows);
@@ -85,7 +85,7 @@ impl CleanupContext {
             Self {
                 source,
                 database,
-                rows_per_second: cleanup.rows_per_second.unwrap_or(LEAST_ROWS_PER_SECOND),
+                rows_per_second: cleanup.rows_per_second.unwrap_or(MIN_ROWS_PER_SECOND),
                 cleanup,
                 notes,
                 schema_ids: SchemaIdConfirmer::new(pipeline),
@@ -200,7 +200,7 @@ fn table_index(tables: &[TableToClean], name: &str) -> Option<usize> {
 impl OutboxCleaner {
     pub fn new(context: CleanupContext, arguments: String) -> Self {
         Self {
-            pause: (context.cleanup.after / 10).clamp(SHORTEST_PAUSE, LONGEST_PAUSE),
+            pause: (context.cleanup.after / 10).clamp(MIN_PAUSE, MAX_PAUSE),
             context,
             arguments,
             postponed: HashMap::new(),
@@ -231,7 +231,7 @@ impl OutboxCleaner {
                     if matches!(self.context.status.state(), State::StandBy { .. }) {
                         self.context.status.replace_undeleted_row_counts(None);
                     }
-                    sleep(SHORTEST_PAUSE).await;
+                    sleep(MIN_PAUSE).await;
                     continue;
                 }
                 self.adjust_delete_rate();
@@ -251,7 +251,7 @@ impl OutboxCleaner {
         let received = self.context.status.snapshot().totals.received;
         let (before, since) = std::mem::replace(&mut self.received, (received, Instant::now()));
         let rate = 2.0 * received.saturating_sub(before) as f64 / since.elapsed().as_secs_f64();
-        let rate = (rate as u32).clamp(LEAST_ROWS_PER_SECOND, MOST_ROWS_PER_SECOND);
+        let rate = (rate as u32).clamp(MIN_ROWS_PER_SECOND, MAX_ROWS_PER_SECOND);
         self.context.rows_per_second = self.context.cleanup.rows_per_second.unwrap_or(rate);
     }
 
@@ -315,7 +315,7 @@ impl OutboxCleaner {
     /// The time for the next scan. A quarter of a second is free, so that a small table needs no rest.
     fn next_scan_at(&self, begun: Instant) -> Instant {
         let worked = begun.elapsed().saturating_sub(self.waited + Duration::from_millis(250));
-        Instant::now() + (worked * REST_FACTOR).min(LONGEST_REST)
+        Instant::now() + (worked * REST_FACTOR).min(MAX_REST)
     }
 
     /// The position before which all events are delivered; `None` unless the pipeline is ready, and past its backfill.
@@ -366,7 +366,7 @@ impl OutboxCleaner {
         if self
             .warned
             .as_ref()
-            .is_none_or(|(last, at)| *last != error || at.elapsed() >= REMINDER)
+            .is_none_or(|(last, at)| *last != error || at.elapsed() >= WARNING_INTERVAL)
         {
             tracing::warn!(error, "the clean-up failed and is tried again; events are not affected");
             self.warned = Some((error, Instant::now()));

@@ -17,12 +17,12 @@ use super::{OutboxCleaner, table_index, timestamp_ago};
 
 /// A round has the rows for about this many seconds of deleting, because each round waits for a checkpoint.
 const ROUND_SECONDS: usize = 10;
-const MOST_ROWS: usize = 100_000;
+const MAX_ROWS: usize = 100_000;
 const KEYS_IN_QUERY: usize = 1000;
 /// The application may update a row just before its DELETE, so a few statements without an effect mean nothing.
-const MOST_WITHOUT_EFFECT: u32 = 3;
+const MAX_WITHOUT_EFFECT: u32 = 3;
 /// The log has a commit a moment before a query sees it. So a row that is not found keeps its note for this long.
-const UNSEEN: Duration = Duration::from_secs(10);
+const VISIBILITY_DELAY: Duration = Duration::from_secs(10);
 /// How long after `cleanup.after` a note waits for a table that is gone or cannot be read.
 const WITHOUT_TABLE: Duration = Duration::from_secs(7 * 24 * 3600);
 /// The time between two looks at rows that wait for the drop of their partition.
@@ -100,7 +100,7 @@ impl OutboxCleaner {
         tables: &[TableToClean],
         due: Vec<NoteId>,
     ) -> Result<bool, SourceError> {
-        let limit = (self.context.rows_per_second as usize * ROUND_SECONDS).min(MOST_ROWS);
+        let limit = (self.context.rows_per_second as usize * ROUND_SECONDS).min(MAX_ROWS);
         let mut due = due.into_iter();
         let mut visits = Vec::new();
         let mut rows = 0;
@@ -204,8 +204,8 @@ impl OutboxCleaner {
                 .selection_patterns()
                 .selects_table(NameCase::Insensitive, schema, name)
         };
-        let is_recent =
-            section.times.committed_us > timestamp_ago(self.context.cleanup.after + super::REMINDER).as_microsecond();
+        let is_recent = section.times.committed_us
+            > timestamp_ago(self.context.cleanup.after + super::WARNING_INTERVAL).as_microsecond();
         if is_recent && table.split_once('.').is_some_and(is_selected) {
             self.remember_failure(&TableError::Unseen { table });
         }
@@ -220,7 +220,7 @@ impl OutboxCleaner {
         section: &NoteSection,
     ) -> Result<Vec<RowFingerprint>, SourceError> {
         let mut prints = Vec::from_iter(section.filtered_fingerprints());
-        if prints.is_empty() || section.times.committed_us > timestamp_ago(UNSEEN).as_microsecond() {
+        if prints.is_empty() || section.times.committed_us > timestamp_ago(VISIBILITY_DELAY).as_microsecond() {
             return Ok(prints);
         }
         if self.context.is_delivered_row_store_nearly_full() {
@@ -272,8 +272,8 @@ impl OutboxCleaner {
                 visit.wait = visit.wait.min(Duration::from_micros(earliest_us.abs_diff(old_us)));
             }
         }
-        if times.committed_us > timestamp_ago(UNSEEN).as_microsecond() {
-            visit.keep_fingerprints_for_later(section, unseen.into_iter(), UNSEEN / 2);
+        if times.committed_us > timestamp_ago(VISIBILITY_DELAY).as_microsecond() {
+            visit.keep_fingerprints_for_later(section, unseen.into_iter(), VISIBILITY_DELAY / 2);
         }
         if !rows.is_empty() {
             visit.old.push(RowsToDelete {
@@ -299,7 +299,7 @@ impl OutboxCleaner {
         };
         match &deleted.obstacle {
             Some(error) => self.remember_failure(error),
-            None if *in_a_row > MOST_WITHOUT_EFFECT => self.remember_failure(&TableError::Undeletable {
+            None if *in_a_row > MAX_WITHOUT_EFFECT => self.remember_failure(&TableError::Undeletable {
                 table: cleaned.table.name.to_string(),
             }),
             None => return self.pause,

@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep_until};
 /// The number of rows that one query of a scan returns.
 const PAGE_ROWS: usize = 10_000;
 /// The most statements for one batch, in the search for the rows that a foreign key needs.
-const MOST_ATTEMPTS: usize = 200;
+const MAX_ATTEMPTS: usize = 200;
 
 #[derive(Debug, Clone)]
 pub(crate) struct TableToClean {
@@ -200,7 +200,7 @@ impl TableToClean {
         let next = Instant::now() + Duration::from_secs_f64(rows.len() as f64 / f64::from(rows_per_second));
         let mut parts = vec![rows];
         let mut deleted = DeletedBatch::default();
-        for _ in 0..MOST_ATTEMPTS {
+        for _ in 0..MAX_ATTEMPTS {
             let Some(part) = parts.pop() else { break };
             let mut versions: Vec<String> = part.iter().map(|row| row.version.to_string()).collect();
             versions.dedup();

@@ -12,7 +12,7 @@ use crate::http as http_client;
 
 /// The metadata service is on the machine's own link. Outside the cloud, nothing answers there.
 const LOCAL_CONNECT: Duration = Duration::from_secs(1);
-const REQUEST: Duration = Duration::from_secs(10);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A context with the variables, files and commands of this machine, and no network.
 pub(crate) fn offline_credential_context() -> Context {
@@ -100,7 +100,7 @@ impl CredentialHttpClient {
             endpoint.set_query(request.url().query());
             *request.url_mut() = endpoint;
         }
-        *request.timeout_mut() = Some(REQUEST);
+        *request.timeout_mut() = Some(REQUEST_TIMEOUT);
         let (status, body) = http_client::read_status_and_capped_body(client.execute(request).await?).await?;
         let mut answer = http::Response::new(body);
         *answer.status_mut() = status;

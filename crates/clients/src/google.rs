@@ -21,7 +21,7 @@ use tokio::sync::Semaphore;
 use super::credential_context::{CredentialHttpClient, offline_credential_context};
 
 /// A token is renewed this long before its end, or when half of its life is over. The metadata server has no new one earlier.
-const AHEAD: Duration = Duration::from_secs(180);
+const RENEWAL_MARGIN: Duration = Duration::from_secs(180);
 /// The life of a token whose source does not name one.
 const USUAL_LIFE: Duration = Duration::from_secs(600);
 
@@ -95,7 +95,7 @@ impl GoogleTokens {
             let token = GoogleToken {
                 text,
                 quota_project,
-                renew_at: ends_at - AHEAD.min(life / 2),
+                renew_at: ends_at - RENEWAL_MARGIN.min(life / 2),
                 ends_at,
             };
             self.memory.with_private_cache(|last| *last = Some(token.clone()));

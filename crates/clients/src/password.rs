@@ -18,7 +18,7 @@ use super::aws;
 /// The error code with which MySQL and MariaDB refuse a login: ER_ACCESS_DENIED_ERROR.
 pub const MYSQL_ACCESS_DENIED: u16 = 1045;
 /// Far more than any token has.
-const MOST_BYTES: u64 = 64 << 10;
+const MAX_BYTES: u64 = 64 << 10;
 
 /// A password could not be fetched, or the server refused it. The next one may work, so neither ends a pipeline.
 #[derive(Debug, thiserror::Error)]
@@ -108,7 +108,7 @@ async fn read_password_file(path: &Path) -> Result<Vec<u8>, String> {
 async fn read_up_to_size_limit(reader: Option<impl AsyncRead + Unpin>) -> std::io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     if let Some(reader) = reader {
-        reader.take(MOST_BYTES + 1).read_to_end(&mut bytes).await?;
+        reader.take(MAX_BYTES + 1).read_to_end(&mut bytes).await?;
     }
     Ok(bytes)
 }
@@ -142,7 +142,7 @@ async fn run_password_command(run: &[String], limit: Duration) -> Result<Vec<u8>
 
 /// Removes what editors and programs put around a password. No message shows the content.
 fn parse_password(bytes: Vec<u8>) -> Result<String, String> {
-    let found = match (bytes.len() as u64 <= MOST_BYTES).then(|| String::from_utf8(bytes)) {
+    let found = match (bytes.len() as u64 <= MAX_BYTES).then(|| String::from_utf8(bytes)) {
         None => "more than 64 KiB",
         Some(Err(_)) => "bytes that are not UTF-8",
         Some(Ok(text)) => match text.trim_start_matches('\u{feff}').trim_end_matches(['\r', '\n']) {

@@ -41,7 +41,7 @@ impl ReadActivity {
 }
 
 /// The pause that lets data accumulate in a TCP socket. It is short, so that the socket buffers do not fill up.
-const GATHER: Duration = Duration::from_millis(1);
+const READ_DELAY: Duration = Duration::from_millis(1);
 /// The pause that lets data accumulate in a unix socket. It is shorter than for TCP: the small buffer would fill up and
 /// block the server.
 const UNIX_GATHER: Duration = Duration::from_micros(250);
@@ -80,7 +80,7 @@ impl Transport {
     pub async fn pause_to_batch_reads(&mut self) -> io::Result<()> {
         match self {
             Self::Tcp(_) | Self::Tls(_) => {
-                sleep(GATHER).await;
+                sleep(READ_DELAY).await;
                 Ok(())
             }
             Self::Unix(_, pause) => pause.wait(UNIX_GATHER).await,

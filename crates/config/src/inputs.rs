@@ -12,7 +12,7 @@ use tailpost_core::client_cache::ClientCache;
 use super::environment::Environment;
 
 /// More than any file that a pipeline may refer to.
-const MOST_BYTES: u64 = 8 << 20;
+const MAX_BYTES: u64 = 8 << 20;
 /// The depth of a folder with schemas.
 const FOLDER_LEVELS: u8 = 2;
 
@@ -83,7 +83,7 @@ pub(crate) fn digest_with_placeholder_values(text: &str, environment: &dyn Envir
 fn hash_file_or_folder(hash: &mut Sha256, path: &Path, levels: u8) {
     let mut content = Vec::new();
     if path.is_file() {
-        let read = fs::File::open(path).and_then(|file| file.take(MOST_BYTES).read_to_end(&mut content));
+        let read = fs::File::open(path).and_then(|file| file.take(MAX_BYTES).read_to_end(&mut content));
         if let Ok(length) = read {
             hash.update(length.to_be_bytes());
             hash.update(&content);

@@ -140,13 +140,13 @@ impl PollerSample {
     }
 
     fn warn_that_no_row_has_a_record(&self, remarks: &mut Remarks) {
-        const MOST_NAMES: usize = 10;
+        const MAX_NAMES: usize = 10;
         let names = BTreeSet::from_iter(
             self.records()
                 .flat_map(|record| &record.headers)
                 .map(|header| &*header.name),
         );
-        let headers = match quoted_list(names.into_iter().take(MOST_NAMES)) {
+        let headers = match quoted_list(names.into_iter().take(MAX_NAMES)) {
             names if names.is_empty() => "no headers".to_owned(),
             names => format!("the headers {names}"),
         };

@@ -9,7 +9,7 @@ use tokio::time::{Instant, timeout_at};
 
 /// How long to wait for a relay's answer. A running relay checks for requests at least once a second, and the CLI
 /// commands wait longer than this.
-const PATIENCE: Duration = Duration::from_secs(8);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// The body of a request to give up an event.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -55,7 +55,7 @@ pub(super) async fn ask_relays_to_give_up_event(
             ),
         ));
     }
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + ANSWER_TIMEOUT;
     let mut given_up = Vec::new();
     let mut failure = (StatusCode::NOT_FOUND, format!("{}\n", GiveUpRefusal::NotWaiting));
     for (sink, answer) in asked {

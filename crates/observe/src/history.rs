@@ -12,10 +12,10 @@ use tokio::time::{Instant, MissedTickBehavior};
 use super::pipeline_registry::PipelineRegistry;
 
 /// Time between two points.
-pub(super) const STEP: Duration = Duration::from_secs(10);
+pub(super) const POINT_INTERVAL: Duration = Duration::from_secs(10);
 /// Age at which a point is dropped.
-pub(super) const SPAN: Duration = Duration::from_secs(60 * 60);
-const MAX_POINTS: usize = (SPAN.as_secs() / STEP.as_secs()) as usize;
+pub(super) const MAX_POINT_AGE: Duration = Duration::from_secs(60 * 60);
+const MAX_POINTS: usize = (MAX_POINT_AGE.as_secs() / POINT_INTERVAL.as_secs()) as usize;
 
 /// The figures of one step.
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -83,7 +83,7 @@ impl Trend {
 
     fn evict_old_points(&mut self, now: Instant) {
         while let Some(first) = self.points.front()
-            && (self.points.len() >= MAX_POINTS || now - first.at >= SPAN)
+            && (self.points.len() >= MAX_POINTS || now - first.at >= MAX_POINT_AGE)
         {
             self.older_dead_letters += u64::from(first.dead_letters);
             self.older_skipped_by_policy += u64::from(first.skipped_by_policy);
@@ -116,7 +116,7 @@ pub(super) struct TrendHistory(Mutex<Vec<(Arc<PipelineStatus>, Trend)>>);
 impl TrendHistory {
     /// Adds a point to each trend after each step. It never returns, and is cancel safe.
     pub(super) async fn record_trends_forever(&self, pipeline_registry: &watch::Receiver<PipelineRegistry>) {
-        let mut steps = tokio::time::interval(STEP);
+        let mut steps = tokio::time::interval(POINT_INTERVAL);
         steps.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             steps.tick().await;
@@ -170,8 +170,8 @@ mod tests {
         snapshot.totals.published += 100;
         snapshot.dead_lettered.insert("permanent_failure", 3);
         snapshot.end_to_end.merge(&histogram(&[(7, 50), (700, 50)]));
-        trend.add_snapshot(&snapshot, begin + STEP * 2);
-        trend.add_snapshot(&snapshot, begin + STEP * 3);
+        trend.add_snapshot(&snapshot, begin + POINT_INTERVAL * 2);
+        trend.add_snapshot(&snapshot, begin + POINT_INTERVAL * 3);
         let figures = |point: TrendPoint| (point.published_per_second, point.dead_letters, point.latency);
         assert_eq!(figures(trend.points[0]), (5.0, 3, Some([0.01, 0.99])));
         assert_eq!(figures(trend.points[1]), (0.0, 0, None));
@@ -197,7 +197,7 @@ mod tests {
         }
         assert_eq!((trend.points.len(), trend.older_dead_letters), (360, 640));
         assert_eq!(trend.older_skipped_by_policy, 1280);
-        trend.add_snapshot(&snapshot, begin + SPAN * 2);
+        trend.add_snapshot(&snapshot, begin + MAX_POINT_AGE * 2);
         assert_eq!((trend.points.len(), trend.older_dead_letters), (1, 1000));
     }
 
@@ -208,8 +208,11 @@ mod tests {
             pipelines: pipelines.clone(),
             ..PipelineRegistry::default()
         });
-        let recorded =
-            tokio::time::timeout(STEP * 3 + STEP / 2, history.record_trends_forever(&pipeline_registry)).await;
+        let recorded = tokio::time::timeout(
+            POINT_INTERVAL * 3 + POINT_INTERVAL / 2,
+            history.record_trends_forever(&pipeline_registry),
+        )
+        .await;
         assert!(recorded.is_err());
         let lengths: Vec<usize> = history
             .trends(&pipelines)

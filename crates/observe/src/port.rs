@@ -19,7 +19,7 @@ use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 /// One more connection ends the oldest, so that slow clients cannot keep a health probe out.
-const MOST_CONNECTIONS: usize = 64;
+const MAX_CONNECTIONS: usize = 64;
 const HEADER_TIME: Duration = Duration::from_secs(5);
 /// The time for a request and its answer. A connection serves one request.
 const CONNECTION_TIME: Duration = Duration::from_secs(30);
@@ -62,7 +62,7 @@ pub(super) async fn serve(listener: TcpListener, router: Router, stop: &Cancella
             continue;
         };
         open.retain(|connection| !connection.is_finished());
-        if open.len() >= MOST_CONNECTIONS
+        if open.len() >= MAX_CONNECTIONS
             && let Some(oldest) = open.pop_front()
         {
             oldest.abort();

@@ -106,8 +106,8 @@ pub struct MaxDeadLetters {
 }
 
 impl MaxDeadLetters {
-    const SHORTEST: Duration = Duration::from_secs(1);
-    const LONGEST: Duration = Duration::from_secs(7 * 24 * 60 * 60);
+    const MIN_WITHIN: Duration = Duration::from_secs(1);
+    const MAX_WITHIN: Duration = Duration::from_secs(7 * 24 * 60 * 60);
 
     fn violation_message(self, snapshot: &StatusSnapshot) -> Option<String> {
         let count = snapshot.dead_letters_of_late;
@@ -135,7 +135,7 @@ impl FromStr for MaxDeadLetters {
         let parsed = text.split_once('/').and_then(|(count, within)| {
             Some(Self {
                 count: count.parse().ok()?,
-                within: parse_duration(within).filter(|time| (Self::SHORTEST..=Self::LONGEST).contains(time))?,
+                within: parse_duration(within).filter(|time| (Self::MIN_WITHIN..=Self::MAX_WITHIN).contains(time))?,
             })
         });
         parsed.ok_or_else(|| "expected a count and a time from 1s to 7d, such as 10/15m".to_owned())

@@ -34,7 +34,7 @@ const QUICK_RESTART: BackoffConfig = BackoffConfig {
     jitter: (1.0, 1.0),
 };
 /// How long a start waits for the checkpoint's store, and an end for the database.
-const PATIENCE: Duration = Duration::from_secs(5);
+const SERVER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Says in the log and in the status that events can be lost, and where they really go.
 pub fn announce_dev_mode(pipeline: &Pipeline, status: &PipelineStatus) {
@@ -92,7 +92,7 @@ async fn relay_unless_real_pipeline_exists(
     status: &Arc<PipelineStatus>,
     stop: CancellationToken,
 ) -> Result<(), PipelineError> {
-    let first_look = timeout(PATIENCE, find_real_pipeline(real, state_dir)).await;
+    let first_look = timeout(SERVER_TIMEOUT, find_real_pipeline(real, state_dir)).await;
     let mut found = first_look.ok().and_then(Result::ok);
     if let Some(Some(refusal)) = found {
         return Err(refusal.into());
@@ -149,7 +149,7 @@ async fn relay(real: &Pipeline, status: &Arc<PipelineStatus>, stop: Cancellation
     let ended = Box::pin(run_without_checkpoint(parts, pipeline, status, false, stop)).await;
     let closing = lock(&source).take().map(DevSource::close);
     if let Some(closing) = closing {
-        let _ = timeout(PATIENCE, closing).await;
+        let _ = timeout(SERVER_TIMEOUT, closing).await;
     }
     ended
 }

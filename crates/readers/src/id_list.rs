@@ -6,7 +6,7 @@ use std::path::Path;
 
 use encoding_rs::UTF_8;
 
-const MOST_MIB: u64 = 64;
+const MAX_MIB: u64 = 64;
 
 /// Reads the file, or standard input for `-`.
 pub fn read_id_list(path: &Path) -> Result<String, String> {
@@ -20,11 +20,11 @@ pub fn read_id_list(path: &Path) -> Result<String, String> {
 
 fn read_text(input: impl Read) -> io::Result<String> {
     let mut bytes = Vec::new();
-    let mut input = input.take(MOST_MIB << 20);
+    let mut input = input.take(MAX_MIB << 20);
     input.read_to_end(&mut bytes)?;
     if input.limit() == 0 {
         return Err(io::Error::other(format!(
-            "the list has {MOST_MIB} MiB or more: split it, or choose the events by time"
+            "the list has {MAX_MIB} MiB or more: split it, or choose the events by time"
         )));
     }
     // A byte order mark can choose UTF-16, which PowerShell writes.

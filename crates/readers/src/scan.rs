@@ -24,9 +24,9 @@ use super::past_events::{PastEventSelection, ReplayOrigin, pipeline_for_replay};
 use super::schemas::{ProcessedEvent, process_to_end};
 
 const COMMAND: &str = "verify";
-const REGISTRY_PATIENCE: Duration = Duration::from_secs(30);
+const REGISTRY_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a call waits for events.
-const POLL: Duration = Duration::from_millis(100);
+const POLL_TIMEOUT: Duration = Duration::from_millis(100);
 
 #[derive(Debug, thiserror::Error)]
 pub enum ScanError {
@@ -34,7 +34,7 @@ pub enum ScanError {
     Source(#[from] SourceError),
     #[error(transparent)]
     Registry(#[from] RegistryError),
-    #[error("the schema registry gave no answer within {REGISTRY_PATIENCE:?}")]
+    #[error("the schema registry gave no answer within {REGISTRY_TIMEOUT:?}")]
     SilentRegistry,
 }
 
@@ -172,7 +172,7 @@ impl EventScan {
 
     /// The next events, or an empty list after a short wait. `None` at the end.
     pub async fn next_events(&mut self) -> Result<Option<Vec<ScannedEvent>>, ScanError> {
-        let Ok(batch) = timeout(POLL, self.source.next_batch()).await else {
+        let Ok(batch) = timeout(POLL_TIMEOUT, self.source.next_batch()).await else {
             return Ok(Some(Vec::new()));
         };
         let Some(batch) = batch? else { return Ok(None) };
@@ -204,7 +204,7 @@ impl EventScan {
             let asking = self
                 .lookups
                 .wait_for_answer(Some(request), time_us, &self.source.status);
-            let answer = timeout(REGISTRY_PATIENCE, asking).await;
+            let answer = timeout(REGISTRY_TIMEOUT, asking).await;
             answer.map_err(|_| ScanError::SilentRegistry)?.map_err(ScanError::from)
         };
         let (id, outcome) = match process_to_end(&mut self.chain, event, fetch).await? {

@@ -12,7 +12,7 @@ use tailpost_config as config;
 use tailpost_core::report::error_text::error_chain;
 
 /// Idle connections are closed after this time, which is shorter than the timeout of most servers and load balancers.
-const IDLE: Duration = Duration::from_secs(30);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 
 #[derive(Debug)]
 pub(crate) struct TlsReloadingHttpClient {
@@ -73,7 +73,7 @@ fn build_client(config: &config::HttpSinkConfig, tls: &ClientConfig) -> Result<C
         .tls_backend_preconfigured(tls.clone())
         .retry(reqwest::retry::never())
         .connect_timeout(config.connect_timeout)
-        .pool_idle_timeout(IDLE)
-        .pool_max_idle_per_host(config.concurrency.unwrap_or(super::MOST_CONCURRENCY))
+        .pool_idle_timeout(IDLE_TIMEOUT)
+        .pool_max_idle_per_host(config.concurrency.unwrap_or(super::MAX_CONCURRENCY))
         .build()
 }

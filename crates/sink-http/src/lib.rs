@@ -28,10 +28,10 @@ use target::HttpTarget;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-const CHECK: Duration = Duration::from_secs(10);
+const CHECK_TIMEOUT: Duration = Duration::from_secs(10);
 /// The bounds for a sink without `concurrency`.
-const LEAST_CONCURRENCY: usize = 8;
-const MOST_CONCURRENCY: usize = 64;
+const MIN_CONCURRENCY: usize = 8;
+const MAX_CONCURRENCY: usize = 64;
 
 /// Creates the sink, which connects when the first event arrives. Must be called within a Tokio runtime.
 ///
@@ -57,7 +57,7 @@ pub fn start(
             per_key: RecordsPerKey::Unlimited,
         },
         concurrency: config.concurrency.map_or(
-            ConcurrencyLimit::adaptive(LEAST_CONCURRENCY, MOST_CONCURRENCY),
+            ConcurrencyLimit::adaptive(MIN_CONCURRENCY, MAX_CONCURRENCY),
             ConcurrencyLimit::fixed,
         ),
         retry: config.retry,
@@ -86,7 +86,7 @@ pub async fn check_http_sink(config: &config::HttpSinkConfig) -> Vec<Finding> {
     let port = url.port_or_known_default().unwrap_or(80);
     let subject = format!("{role} {host}:{port}");
     let address = (host.trim_matches(['[', ']']), port);
-    vec![match timeout(CHECK, TcpStream::connect(address)).await {
+    vec![match timeout(CHECK_TIMEOUT, TcpStream::connect(address)).await {
         Ok(Ok(_)) => Finding::good(subject, "accepts connections; no request was sent"),
         Ok(Err(error)) => Finding::bad(
             subject,
@@ -94,7 +94,7 @@ pub async fn check_http_sink(config: &config::HttpSinkConfig) -> Vec<Finding> {
         ),
         Err(_) => Finding::bad(
             subject,
-            format!("no connection within {CHECK:?}. Remedy: start the server, or correct {setting}"),
+            format!("no connection within {CHECK_TIMEOUT:?}. Remedy: start the server, or correct {setting}"),
         ),
     }]
 }

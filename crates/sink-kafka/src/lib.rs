@@ -59,7 +59,7 @@ pub use topics::UnknownTopicPolicy;
 use trial::{SuspectRecordProducer, TrialSend};
 
 /// Pause between two checks whether the brokers are back or a missing topic exists.
-const RETRY: Duration = Duration::from_secs(1);
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The settings from which a Kafka sink is created.
 #[derive(Debug, Clone)]

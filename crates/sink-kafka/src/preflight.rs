@@ -8,7 +8,7 @@ use rdkafka::error::RDKafkaErrorCode;
 use rdkafka::metadata::{Metadata, MetadataTopic};
 use rdkafka::producer::BaseProducer;
 use tailpost_clients::kafka::admin::KafkaAdmin;
-use tailpost_clients::kafka::metadata::{REQUEST, first_broker_id};
+use tailpost_clients::kafka::metadata::{REQUEST_TIMEOUT, first_broker_id};
 use tailpost_clients::kafka::native::creation::TopicCreationMode;
 use tailpost_clients::kafka::remedies::advice_for_rejection;
 use tailpost_clients::kafka::replicas::ReplicaShortage;
@@ -33,7 +33,7 @@ use super::topics::risks::check_risky_topic_settings;
 
 /// Limits how many further topics are checked for missing replicas. Each costs a request, and a cluster that lost a
 /// broker can have thousands of degraded topics.
-const MOST_OTHER_TOPICS: usize = 20;
+const MAX_OTHER_TOPICS: usize = 20;
 /// The benchmark finds librdkafka about as fast as the direct producer with 6 partitions, and much slower with 60.
 const MANY_PARTITIONS: usize = 32;
 
@@ -79,7 +79,7 @@ fn check_cluster(
         .set_log_level(RDKafkaLogLevel::Emerg)
         .create::<BaseProducer>()
         .map_err(unusable)?;
-    reachability::fetch_cluster_metadata(kafka, REQUEST).map_err(|error| error.to_string())?;
+    reachability::fetch_cluster_metadata(kafka, REQUEST_TIMEOUT).map_err(|error| error.to_string())?;
     let admin = KafkaAdmin::new(kafka).map_err(unusable)?;
     // The admin client can only query brokers that it knows from its own metadata request.
     let metadata = admin.fetch_metadata(None).map_err(|error| error.to_string())?;
@@ -286,7 +286,7 @@ fn check_replicas_of_unlisted_topics(admin: &KafkaAdmin, metadata: &Metadata, na
         .filter(|topic| replicas::has_under_replicated_partition(topic));
     let others = degraded.map(|topic| topic.name());
     let others = others.filter(|name| !name.starts_with("__") && !named.iter().any(|named| named == name));
-    let others: Vec<&str> = others.take(MOST_OTHER_TOPICS).collect();
+    let others: Vec<&str> = others.take(MAX_OTHER_TOPICS).collect();
     let shortage = replicas::find_replica_shortage(admin, metadata, |name| others.contains(&name))?;
     Some(Finding::warning(
         "replicas",

@@ -29,11 +29,11 @@ use super::librdkafka::LibrdkafkaProducer;
 use super::librdkafka::pipelining::in_flight_limit_overrides;
 use super::record_producer::RecordProducer;
 use super::reports::DeliveryReportQueue;
-use super::{RETRY, diagnosis};
+use super::{RETRY_INTERVAL, diagnosis};
 
-const PROBE: Duration = Duration::from_secs(3);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 /// The brokers are probed after this long without a delivery report.
-const SILENCE: Duration = Duration::from_secs(5);
+const PROBE_DELAY: Duration = Duration::from_secs(5);
 
 /// librdkafka's client. With `producer: direct` it makes only the look-ups. [`DeliveryReportQueue`] polls its reports.
 pub(crate) type Producer<C = SinkProducerContext> = TokenRenewingClient<BaseProducer<C>>;
@@ -126,7 +126,7 @@ impl ProducerSettings {
 async fn probe_brokers(producer: Weak<Producer>, activity: Arc<ProducerActivity>, kafka: Arc<config::KafkaConfig>) {
     let mut silence = DeliveryReportTimer::default();
     loop {
-        sleep(RETRY).await;
+        sleep(RETRY_INTERVAL).await;
         let doubted = activity.doubted.swap(false, Ordering::Relaxed);
         let is_silent = silence.take_timeout_if_elapsed(&activity, Instant::now());
         // Clear the flag before the request, so that a failure during the request is not lost.
@@ -140,8 +140,8 @@ async fn probe_brokers(producer: Weak<Producer>, activity: Arc<ProducerActivity>
             let context = producer.context();
             let bootstrap = &context.bootstrap;
             // The producer's request waits behind its records, or at a frozen broker. A new client's request does not.
-            let answered = bootstrap.fetch_metadata(producer.client(), None, PROBE).is_ok()
-                || !unreachable && fetch_cluster_metadata(&kafka, PROBE).is_ok();
+            let answered = bootstrap.fetch_metadata(producer.client(), None, PROBE_TIMEOUT).is_ok()
+                || !unreachable && fetch_cluster_metadata(&kafka, PROBE_TIMEOUT).is_ok();
             // An answer clears only the report of unreachable brokers: the status may show another problem.
             if !answered {
                 context.set_wait_reason(Some(SinkWaitReason::NoAnswer));
@@ -164,7 +164,7 @@ struct DeliveryReportTimer {
 }
 
 impl DeliveryReportTimer {
-    /// Returns true once for each period of [`SILENCE`] without a delivery report.
+    /// Returns true once for each period of [`PROBE_DELAY`] without a delivery report.
     fn take_timeout_if_elapsed(&mut self, activity: &ProducerActivity, now: Instant) -> bool {
         let reports = activity.reports.load(Ordering::Relaxed);
         if reports != self.reports || activity.outstanding_record_count() == 0 {
@@ -172,7 +172,7 @@ impl DeliveryReportTimer {
             return false;
         }
         let since = *self.since.get_or_insert(now);
-        let is_long = now - since >= SILENCE;
+        let is_long = now - since >= PROBE_DELAY;
         if is_long {
             self.since = None;
         }

@@ -82,7 +82,7 @@ impl SuspectRecordProducer {
                 return Ok(());
             }
             // The diagnosis of a stall ends the producer without a signal.
-            let _ = tokio::time::timeout(super::RETRY, self.reports.wait_for_reports_or_send_time()).await;
+            let _ = tokio::time::timeout(super::RETRY_INTERVAL, self.reports.wait_for_reports_or_send_time()).await;
         }
     }
 

@@ -9,7 +9,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use tailpost_sink::engine::{AttemptFailure, DeliveryVerdict};
 
 /// The most topics to remember.
-const MOST_TOPICS: usize = 10_000;
+const MAX_TOPICS: usize = 10_000;
 
 #[derive(Debug, Default)]
 pub(crate) struct AwaitedTopics(Mutex<HashSet<String>>);
@@ -17,7 +17,7 @@ pub(crate) struct AwaitedTopics(Mutex<HashSet<String>>);
 impl AwaitedTopics {
     pub(crate) fn note_missing(&self, topic: &str) {
         let mut topics = self.topics();
-        if topics.len() < MOST_TOPICS {
+        if topics.len() < MAX_TOPICS {
             topics.insert(topic.to_owned());
         }
     }

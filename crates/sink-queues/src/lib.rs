@@ -28,7 +28,7 @@ const BATCH_BYTES: u64 = 1 << 20;
 /// For targets whose requests have one topic: events for several topics usually come mixed.
 const ONE_TOPIC: BatchTopics = BatchTopics::One { look_ahead: 1000 };
 /// How long `tailpost check` waits for one target.
-const CHECK: Duration = Duration::from_secs(30);
+const CHECK_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Creates a sink that delivers at least once. Must be called within a Tokio runtime.
 pub fn start(
@@ -121,10 +121,12 @@ pub async fn check_queue_sink(
             QueueTarget::Redis(redis) => redis::check_redis_sink(redis, topics).await,
         }
     };
-    let text = match timeout(CHECK, Box::pin(looking)).await {
+    let text = match timeout(CHECK_TIMEOUT, Box::pin(looking)).await {
         Ok(Ok(findings)) => return findings.into_iter().chain(reordering_warning(config)).collect(),
         Ok(Err(error)) => error.text,
-        Err(_) => format!("the target does not answer within {CHECK:?}. Remedy: check the server and the network"),
+        Err(_) => {
+            format!("the target does not answer within {CHECK_TIMEOUT:?}. Remedy: check the server and the network")
+        }
     };
     vec![Finding::bad(format!("sink {}", config.id), text)]
 }

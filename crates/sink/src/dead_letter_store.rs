@@ -15,7 +15,7 @@ use tailpost_stores::shared::DedicatedRuntime;
 use super::writer_thread::BlockingWriter;
 
 /// An older connection is replaced, because a firewall may have dropped it in silence.
-const LONGEST_IDLE: Duration = Duration::from_secs(30);
+const MAX_IDLE: Duration = Duration::from_secs(30);
 
 pub enum DeadLetterWriter {
     File(Box<DeadLetterStore>),
@@ -64,11 +64,11 @@ impl BlockingWriter<DeadLetter> for DeadLetterWriter {
                 pipeline,
                 connection,
             } => {
-                let (mut store, mut runtime) =
-                    match connection.take().filter(|kept| kept.used_at.elapsed() < LONGEST_IDLE) {
-                        Some(kept) => (kept.store, kept.runtime),
-                        None => (SharedDeadLetters::new(place, pipeline), DedicatedRuntime::default()),
-                    };
+                let (mut store, mut runtime) = match connection.take().filter(|kept| kept.used_at.elapsed() < MAX_IDLE)
+                {
+                    Some(kept) => (kept.store, kept.runtime),
+                    None => (SharedDeadLetters::new(place, pipeline), DedicatedRuntime::default()),
+                };
                 runtime.block_on(store.insert(letters))?;
                 *connection = Some(Box::new(StoreConnection {
                     store,

@@ -17,12 +17,12 @@ use tailpost_core::status::{PipelineStatus, RequiredAccess};
 use super::{ReturnedRecord, Sink, SinkError};
 
 /// Maximum number of records per write.
-const MOST: usize = 1000;
-/// The first delay before a failed write is retried. The delay doubles up to `LONGEST_RETRY`.
-const RETRY: Duration = Duration::from_millis(100);
-const LONGEST_RETRY: Duration = Duration::from_secs(10);
+const MAX: usize = 1000;
+/// The first delay before a failed write is retried. The delay doubles up to `MAX_RETRY_DELAY`.
+const FIRST_RETRY_DELAY: Duration = Duration::from_millis(100);
+const MAX_RETRY_DELAY: Duration = Duration::from_secs(10);
 /// How long closing the sink waits for a write in progress.
-const CLOSING: Duration = Duration::from_secs(10);
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The destination that a writer thread writes to.
 pub trait BlockingWriter<T = Record>: Send + 'static {
@@ -82,7 +82,7 @@ impl<T: Send + 'static> WriterThreadHandle<T> {
         stop.store(true, Ordering::Release);
         drop(queue);
         thread.thread().unpark();
-        let end = Instant::now() + CLOSING;
+        let end = Instant::now() + CLOSE_TIMEOUT;
         while !thread.is_finished() {
             if Instant::now() >= end {
                 tracing::warn!("a write of the sink hangs; the sink closes without waiting for it");
@@ -106,7 +106,7 @@ impl WriterThread {
         while let Ok((seq, record)) = given.recv() {
             seqs.push(seq);
             records.push(record);
-            for (seq, record) in given.try_iter().take(MOST - 1) {
+            for (seq, record) in given.try_iter().take(MAX - 1) {
                 seqs.push(seq);
                 records.push(record);
             }
@@ -142,9 +142,9 @@ impl WriterThread {
         mut seqs: &[Seq],
         mut records: &[T],
     ) -> Result<bool, DeliveryError> {
-        let mut backoff = Backoff::with_doubling_delay(RETRY, LONGEST_RETRY);
+        let mut backoff = Backoff::with_doubling_delay(FIRST_RETRY_DELAY, MAX_RETRY_DELAY);
         let mut failed = false;
-        let mut most = MOST;
+        let mut most = MAX;
         while !self.stop.load(Ordering::Acquire) {
             let (part, rest) = records.split_at(most.min(records.len()));
             match medium.write(part) {

@@ -16,11 +16,11 @@ use super::server::{MongodbServer, REPLY_DOCUMENTS, Replies, Topology, WatchedCu
 const ACTION: &str = "read the change stream";
 const UUID: &str = "collectionUUID";
 /// How long the server waits for events before it sends an empty reply.
-const WAIT: Duration = Duration::from_secs(1);
+const MAX_AWAIT_TIME: Duration = Duration::from_secs(1);
 /// The server refuses a time as soon as it reads the oplog's first entry. The rest of a probe is a search for an event.
-const PROBE: Duration = Duration::from_secs(2);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long `init` searches the oplog for samples.
-const SAMPLING: Duration = Duration::from_secs(5);
+const SAMPLING_TIMEOUT: Duration = Duration::from_secs(5);
 const LONG_SEARCH: Duration = Duration::from_secs(30);
 
 /// An oplog that has dropped nothing yet accepts every time.
@@ -153,7 +153,7 @@ impl MongodbServer {
             (doc! {"cursor": {"batchSize": 0}}, is_expanded),
             Replies::Events {
                 most: REPLY_DOCUMENTS,
-                wait: WAIT,
+                wait: MAX_AWAIT_TIME,
             },
         )
         .await
@@ -167,7 +167,7 @@ impl MongodbServer {
         topology: &Topology,
     ) -> Result<bool, MongodbError> {
         let probing = async {
-            let options = doc! {"cursor": {"batchSize": 1}, "maxTimeMS": PROBE.as_millis() as i64};
+            let options = doc! {"cursor": {"batchSize": 1}, "maxTimeMS": PROBE_TIMEOUT.as_millis() as i64};
             let stages = vec![doc! {"$project": {"_id": 1}}];
             let mut stream = self
                 .watch(
@@ -177,7 +177,7 @@ impl MongodbServer {
                     (options, false),
                     Replies::Events {
                         most: 1,
-                        wait: PROBE / 10,
+                        wait: PROBE_TIMEOUT / 10,
                     },
                 )
                 .await?;
@@ -245,7 +245,7 @@ impl MongodbServer {
     ) -> Result<ChangeStream, MongodbError> {
         let replies = Replies::Events {
             most: 1,
-            wait: WAIT / 100,
+            wait: MAX_AWAIT_TIME / 100,
         };
         let mut filters = stages.iter().flat_map(|stage| stage.get_document("$match"));
         let options = (
@@ -348,7 +348,7 @@ impl MongodbServer {
             let stages = outbox_stages(patterns.iter().map(NamePattern::as_str), false);
             let replies = Replies::Events {
                 most: REPLY_DOCUMENTS,
-                wait: WAIT / 100,
+                wait: MAX_AWAIT_TIME / 100,
             };
             let mut stream = self
                 .watch(
@@ -362,7 +362,7 @@ impl MongodbServer {
             stream.next_reply().await?;
             stream.next_reply().await
         };
-        match timeout(PROBE, trying).await {
+        match timeout(PROBE_TIMEOUT, trying).await {
             Ok(Err(error)) if error.has_code(EVENT_TOO_LARGE) => Err(MongodbError::TooLarge(from)),
             _ => Ok(()),
         }
@@ -390,7 +390,7 @@ impl MongodbServer {
             }
             Ok(())
         };
-        match timeout(SAMPLING, sampling).await {
+        match timeout(SAMPLING_TIMEOUT, sampling).await {
             Err(_) | Ok(Ok(()) | Err(MongodbError::StreamEnded)) => Ok(inserted),
             Ok(Err(error)) => Err(error),
         }

@@ -75,13 +75,13 @@ impl DocumentCursor {
     }
 
     /// Keeps no further document once the documents have this size.
-    async fn collect_up_to(mut self, most_bytes: usize) -> Result<Vec<RawDocumentBuf>, MongodbError> {
+    async fn collect_up_to(mut self, max_bytes: usize) -> Result<Vec<RawDocumentBuf>, MongodbError> {
         let (mut documents, mut bytes) = (Vec::new(), 0);
         while let Some(reply) = self.next_reply().await? {
             for document in documents_of(&reply)? {
                 documents.push(document.to_owned());
                 bytes += document.as_bytes().len();
-                if bytes >= most_bytes {
+                if bytes >= max_bytes {
                     return Ok(documents);
                 }
             }
@@ -105,10 +105,10 @@ pub(crate) async fn run_side_by_side<T, E>(
     queries: Vec<impl Future<Output = Result<T, E>>>,
 ) -> Result<Vec<T>, E> {
     /// Each running query needs a connection.
-    const MOST_RUNNING: usize = 8;
+    const MAX_RUNNING: usize = 8;
     let (mut waiting, mut running, mut answers) = (with_progress(step, queries), FuturesOrdered::new(), Vec::new());
     loop {
-        let room = MOST_RUNNING - running.len();
+        let room = MAX_RUNNING - running.len();
         running.extend(waiting.by_ref().take(room));
         match running.next().await {
             Some(answer) => answers.push(answer?),
@@ -239,7 +239,7 @@ impl MongodbServer {
         collection: &Collection,
         filter: Document,
         most: u32,
-        most_bytes: usize,
+        max_bytes: usize,
     ) -> Result<Vec<RawDocumentBuf>, MongodbError> {
         let stages = vec![
             doc! {"$match": filter},
@@ -248,7 +248,7 @@ impl MongodbServer {
         ];
         self.aggregate(collection, stages, ReadTime::Now)
             .await?
-            .collect_up_to(most_bytes)
+            .collect_up_to(max_bytes)
             .await
     }
 

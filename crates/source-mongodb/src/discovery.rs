@@ -19,7 +19,7 @@ use super::{Collection, DocumentDecoder, MongodbError, MongodbServer};
 
 const SAMPLES: u32 = 20;
 /// Further collections are known only by their names, unless one is chosen.
-const MOST_SAMPLED: usize = 200;
+const MAX_SAMPLED: usize = 200;
 
 pub struct MongodbDiscovery {
     server: MongodbServer,
@@ -116,7 +116,7 @@ impl DatabaseDiscovery for MongodbDiscovery {
                 has_documents: true,
                 ..FoundTable::default()
             };
-            if tables.len() < MOST_SAMPLED {
+            if tables.len() < MAX_SAMPLED {
                 add_samples(
                     &mut table,
                     &self.server.read_last_documents(&collection, SAMPLES).await?,
@@ -159,7 +159,7 @@ impl DatabaseDiscovery for MongodbDiscovery {
         };
         let stages = vec![
             doc! {"$match": filter},
-            doc! {"$limit": RowGroup::MOST_ROWS as i64},
+            doc! {"$limit": RowGroup::MAX_ROWS as i64},
             doc! {"$group": {"_id": {"status": text, "has_time": {"$gt": [time, null]}}, "rows": {"$sum": 1}}},
             doc! {"$sort": {"rows": -1}},
             doc! {"$limit": 40},

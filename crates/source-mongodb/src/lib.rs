@@ -134,13 +134,13 @@ async fn connect_and_lock(
 
 /// Runs while this instance stands by. The holder shares the store, so the checkpoint shows whether it has begun.
 async fn note_when_holder_has_begun(config: &MongodbSourceConfig, identity: &PipelineIdentity) -> Infallible {
-    const PACE: Duration = Duration::from_secs(2);
+    const POLL_INTERVAL: Duration = Duration::from_secs(2);
     // A second start at the oplog's end would skip events, even if the holder could not save its position.
     let would_skip =
         config.start == MongodbStart::Latest && identity.pipeline().is_some_and(|own| own.backfill.is_none());
     while !would_skip && !identity.is_remote_checkpoint_verified_as_own() && identity.peek_checkpoint().await.is_none()
     {
-        tokio::time::sleep(PACE).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
     identity.note_run_of_other_instance();
     std::future::pending().await

@@ -8,18 +8,18 @@ use tailpost_core::position::ClusterTime;
 use super::MongodbError;
 use super::server::{MongodbServer, Topology, read_number, to_cluster_time};
 
-const MOST_SAMPLES: usize = 4096;
+const MAX_SAMPLES: usize = 4096;
 
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct OplogExtent {
     pub(crate) oldest: ClusterTime,
     end: ClusterTime,
     pub(crate) bytes: u64,
-    most_bytes: u64,
+    max_bytes: u64,
     /// A count of the bytes that were written to the oplog. It can begin anew.
     written_bytes: u64,
     /// The time for which the server keeps each entry, whatever the size.
-    least_seconds: u64,
+    min_seconds: u64,
 }
 
 /// Why the oplog's size is not known.
@@ -39,8 +39,8 @@ impl OplogExtent {
 
     /// How long an entry stays, at the average rate of the present entries.
     pub(crate) fn window_seconds(&self) -> u64 {
-        let growth = (self.most_bytes as f64 / self.bytes.max(1) as f64).max(1.0);
-        self.least_seconds.max((self.span_seconds() * growth) as u64)
+        let growth = (self.max_bytes as f64 / self.bytes.max(1) as f64).max(1.0);
+        self.min_seconds.max((self.span_seconds() * growth) as u64)
     }
 }
 
@@ -66,10 +66,9 @@ impl MongodbServer {
                 oldest: to_cluster_time(status.get_document("oplog")?.get_timestamp("earliestOptime")?),
                 end: topology.end,
                 bytes: bytes as u64,
-                most_bytes: read_number(&sizes, "maxSize") as u64,
+                max_bytes: read_number(&sizes, "maxSize") as u64,
                 written_bytes: cursors.map(inserted).ok().filter(|bytes| *bytes > 0.0).unwrap_or(bytes) as u64,
-                least_seconds: (hours.map_or(0.0, |hours| read_number(hours, "oplogMinRetentionHours")) * 3600.0)
-                    as u64,
+                min_seconds: (hours.map_or(0.0, |hours| read_number(hours, "oplogMinRetentionHours")) * 3600.0) as u64,
             })
         };
         if topology.is_sharded() {
@@ -105,7 +104,7 @@ impl OplogUse {
         while self.samples.get(1).is_some_and(|(time, _)| *time <= needed) {
             self.samples.pop_front();
         }
-        if self.samples.len() > MOST_SAMPLES {
+        if self.samples.len() > MAX_SAMPLES {
             self.samples = self.samples.iter().copied().step_by(2).collect();
         }
         let seconds_after_needed =
@@ -114,12 +113,12 @@ impl OplogUse {
         let first = self.samples.iter().copied().find(|(time, _)| *time >= needed);
         let (first_time, first_total) = first.unwrap_or((oplog.end, total));
         let estimated = seconds_after_needed(first_time) as f64 * oplog.bytes as f64 / oplog.span_seconds();
-        let used_share = (estimated + (total - first_total) as f64) / oplog.most_bytes.max(oplog.bytes).max(1) as f64;
+        let used_share = (estimated + (total - first_total) as f64) / oplog.max_bytes.max(oplog.bytes).max(1) as f64;
         let (window, behind) = (oplog.window_seconds(), seconds_after_needed(oplog.end));
         let by_bytes = (window as f64 * (1.0 - used_share)) as u64;
         by_bytes
             .min(window.saturating_sub(behind))
-            .max(oplog.least_seconds.saturating_sub(behind))
+            .max(oplog.min_seconds.saturating_sub(behind))
     }
 }
 
@@ -128,23 +127,23 @@ mod tests {
     use super::*;
 
     /// A full oplog of 1,000 bytes, which gets one byte a second.
-    fn oplog(second: u32, written_bytes: u64, least_seconds: u64) -> OplogExtent {
+    fn oplog(second: u32, written_bytes: u64, min_seconds: u64) -> OplogExtent {
         OplogExtent {
             oldest: ClusterTime::new(second - 1000, 0),
             end: ClusterTime::new(second, 0),
             bytes: 1000,
-            most_bytes: 1000,
+            max_bytes: 1000,
             written_bytes,
-            least_seconds,
+            min_seconds,
         }
     }
 
     #[test]
     fn a_burst_after_the_checkpoint_shortens_the_time_unless_the_server_keeps_entries_by_age() {
-        for (needed, least_seconds, expected) in [(5000, 0, 200), (5002, 0, 1000), (4900, 0, 100), (5000, 3600, 3598)] {
+        for (needed, min_seconds, expected) in [(5000, 0, 200), (5002, 0, 1000), (4900, 0, 100), (5000, 3600, 3598)] {
             let (mut used, needed) = (OplogUse::default(), ClusterTime::new(needed, 0));
-            used.estimate_seconds_left(&oplog(5000, 70, least_seconds), needed);
-            let left = used.estimate_seconds_left(&oplog(5002, 870, least_seconds), needed);
+            used.estimate_seconds_left(&oplog(5000, 70, min_seconds), needed);
+            let left = used.estimate_seconds_left(&oplog(5002, 870, min_seconds), needed);
             assert!(left.abs_diff(expected) <= 1, "{needed}: {left}");
         }
     }

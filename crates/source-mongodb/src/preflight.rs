@@ -120,13 +120,13 @@ async fn check_values(
     facts: &ServerFacts,
     beginning: Option<&PositionOrMarks>,
 ) -> Result<Vec<Finding>, MongodbError> {
-    const MOST_SAMPLED: usize = 20;
+    const MAX_SAMPLED: usize = 20;
     const EARLIER_VALUES: &str = "an earlier version of tailpost has run this pipeline. It wrote whole doubles, legacy UUIDs, very \
         late dates and nested documents in another way, so a key or an id with such a value changes. Remedy: if the outbox has such \
         keys or ids, stop the earlier version, and let the consumers catch up before this one starts";
     let mut decoder = DocumentDecoder::new(config);
     let outboxes = facts.collections.iter().filter(|collection| collection.uuid.is_some());
-    for collection in outboxes.take(MOST_SAMPLED) {
+    for collection in outboxes.take(MAX_SAMPLED) {
         let documents = match server.read_last_documents(collection, 10).await {
             Err(MongodbError::Denied { .. }) => continue,
             documents => documents?,

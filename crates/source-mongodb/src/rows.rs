@@ -16,8 +16,8 @@ use tailpost_json as json;
 use super::json::{UnreadableBson, ValueStyle, write_date, write_json};
 
 /// An application can make up the fields of each document.
-const MOST_TABLES: usize = 256;
-const MOST_SHAPE_BYTES: usize = 4096;
+const MAX_TABLES: usize = 256;
+const MAX_SHAPE_BYTES: usize = 4096;
 
 #[derive(Debug)]
 pub(crate) struct DocumentDecoder {
@@ -196,10 +196,10 @@ impl DocumentDecoder {
             return Arc::clone(table);
         }
         let table = describe_table(database, collection, fields);
-        if self.tables.len() == MOST_TABLES {
+        if self.tables.len() == MAX_TABLES {
             self.tables.clear();
         }
-        if self.shape.len() <= MOST_SHAPE_BYTES {
+        if self.shape.len() <= MAX_SHAPE_BYTES {
             self.tables.insert(self.shape.clone(), Arc::clone(&table));
         }
         table

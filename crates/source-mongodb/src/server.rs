@@ -21,9 +21,9 @@ use super::MongodbError;
 use super::error::NO_PRIMARY;
 
 /// How long a connection, an election or a short command may take.
-const PATIENCE: Duration = Duration::from_secs(10);
+const SERVER_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a finished reply may take to arrive. The driver does not show the arrival of its parts.
-const TRANSFER: Duration = Duration::from_secs(60);
+const TRANSFER_TIMEOUT: Duration = Duration::from_secs(60);
 /// The most documents in one reply. The server also ends a reply at 16 MiB.
 pub(crate) const REPLY_DOCUMENTS: u32 = 2048;
 
@@ -191,7 +191,7 @@ impl MongodbServer {
             credential.password = Some(password);
         }
         options.app_name.get_or_insert_with(|| "tailpost".to_owned());
-        options.server_selection_timeout.get_or_insert(PATIENCE / 2);
+        options.server_selection_timeout.get_or_insert(SERVER_TIMEOUT / 2);
         // The application's DSN may ask for many idle connections, or for too few.
         (options.min_pool_size, options.max_pool_size) = (None, None);
         // Otherwise the driver trusts only a list of its own.
@@ -226,11 +226,11 @@ impl MongodbServer {
         command: Document,
     ) -> Result<Document, MongodbError> {
         let database = self.0.database(database);
-        match timeout(PATIENCE, database.run_command(command).into_future()).await {
+        match timeout(SERVER_TIMEOUT, database.run_command(command).into_future()).await {
             Ok(answer) => answer.map_err(|error| MongodbError::from_driver(action, error)),
             Err(_) => Err(MongodbError::Unavailable {
                 action,
-                reason: format!("the server did not answer within {} s", PATIENCE.as_secs()),
+                reason: format!("the server did not answer within {} s", SERVER_TIMEOUT.as_secs()),
             }),
         }
     }
@@ -247,7 +247,7 @@ impl MongodbServer {
             server: self.clone(),
             action,
             comment: format!("tailpost {}", ObjectId::new()),
-            patience: TRANSFER,
+            patience: TRANSFER_TIMEOUT,
         };
         command.insert("comment", &watch.comment);
         let database = self.0.database(database);
@@ -269,7 +269,7 @@ impl MongodbServer {
     /// Fails when the server no longer answers. Run this beside a request that has no time limit.
     pub(crate) async fn ping_until_failure(&self) -> MongodbError {
         loop {
-            sleep(PATIENCE).await;
+            sleep(SERVER_TIMEOUT).await;
             if let Err(error) = self.query_topology().await {
                 return error;
             }

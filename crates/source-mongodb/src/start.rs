@@ -20,7 +20,7 @@ use super::server::{MongodbServer, Topology};
 /// Raise this with each change of a value's text that can change a key or an id.
 const VALUE_RULES: u8 = 1;
 /// A checkpoint must stay small.
-const MOST_UUIDS: usize = 8;
+const MAX_UUIDS: usize = 8;
 
 /// The server's present state. It must be read after the checkpoint, which another instance may have moved.
 pub(crate) struct ServerFacts {
@@ -79,7 +79,7 @@ impl ServerFacts {
     pub(crate) fn identity(&self) -> Arc<MongodbIdentity> {
         Arc::new(MongodbIdentity {
             members: self.topology.members.clone(),
-            collections: self.uuids().take(MOST_UUIDS).cloned().collect(),
+            collections: self.uuids().take(MAX_UUIDS).cloned().collect(),
             value_rules: VALUE_RULES,
         })
     }

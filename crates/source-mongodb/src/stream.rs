@@ -24,9 +24,9 @@ use super::oplog::OplogUse;
 use super::server::{MongodbServer, Topology};
 use super::start::ServerFacts;
 
-const LOOK: Duration = Duration::from_secs(2);
+const REPLY_POLL_TIMEOUT: Duration = Duration::from_secs(2);
 /// An idle primary writes to its oplog every ten seconds.
-const LEAST_SILENCE: Duration = Duration::from_secs(30);
+const MIN_SILENCE: Duration = Duration::from_secs(30);
 
 /// The parts of one connection that its reader and its monitor share.
 pub(crate) struct OplogConnection<'a> {
@@ -100,7 +100,7 @@ impl OplogConnection<'_> {
         batches: &mut BatchSender,
         until: Option<ClusterTime>,
     ) -> Result<Option<StreamEnd>, MongodbError> {
-        let silence = self.options.progress_timeout.max(LEAST_SILENCE);
+        let silence = self.options.progress_timeout.max(MIN_SILENCE);
         stream.0.set_transfer_time_limit(silence);
         let (mut replies, reading) = read_ahead(stream);
         let mut unproven_start = assembler.unreached_start;
@@ -109,7 +109,7 @@ impl OplogConnection<'_> {
             if moved.elapsed() >= silence {
                 self.report_silence(silence);
             }
-            let Ok(reply) = timeout(LOOK, replies.recv()).await else {
+            let Ok(reply) = timeout(REPLY_POLL_TIMEOUT, replies.recv()).await else {
                 continue;
             };
             let from = assembler.position.resume_time();
@@ -208,7 +208,7 @@ impl OplogConnection<'_> {
                     left_seconds: used.estimate_seconds_left(&oplog, needed),
                 });
             }
-            sleep(LOOK).await;
+            sleep(REPLY_POLL_TIMEOUT).await;
             looks += 1;
             if looks.is_multiple_of(looks_per_listing) {
                 let facts = timeout(

@@ -32,8 +32,8 @@ use super::start::wal_level::require_logical_decoding;
 const ACTION: &str = "manage the temporary slot";
 /// The time that a reset script has between the end of the slot and its `DROP DATABASE`.
 pub const TIME_TO_DROP: Duration = Duration::from_secs(10);
-pub const LOOK: Duration = Duration::from_millis(200);
-const FOLLOW: Duration = Duration::from_secs(1);
+pub const POLL_INTERVAL: Duration = Duration::from_millis(200);
+const FOLLOW_INTERVAL: Duration = Duration::from_secs(1);
 /// The slot may hold this much WAL for any time. It is one segment of the usual size, which the server keeps anyway.
 const HARMLESS_WAL_BYTES: u64 = 16 << 20;
 /// The server ends the slot's session after this much silence, as when this process is suspended.
@@ -207,7 +207,7 @@ impl DevSlot {
     ) -> Infallible {
         delivered.mark_unchanged();
         loop {
-            sleep(FOLLOW).await;
+            sleep(FOLLOW_INTERVAL).await;
             if delivered.has_changed().unwrap_or(false) {
                 delivered.mark_unchanged();
                 self.stuck_since = None;
@@ -282,7 +282,7 @@ impl DevSlot {
         drop(session);
         let since = Instant::now();
         while since.elapsed() < TIME_TO_DROP {
-            sleep(LOOK).await;
+            sleep(POLL_INTERVAL).await;
             if let Ok(session) = self.connect().await
                 && let Ok(seen) = self.look(&session).await
                 && Some(seen) != self.last

@@ -165,7 +165,7 @@ pub(crate) async fn find_objects_to_remove(
         .cloned();
     let replay_name = config.replay_slot_name();
     // The server would cut a longer name, and might then find the main slot.
-    if replay_name.len() <= PostgresSourceConfig::LONGEST_SLOT
+    if replay_name.len() <= PostgresSourceConfig::MAX_SLOT
         && let Some(slot) = server.control.query_slot(&replay_name).await?
     {
         let other_user = planner.other_user_of_slot(&replay_name, &slot).or(other_user);

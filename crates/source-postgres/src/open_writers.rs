@@ -8,8 +8,8 @@ use super::PostgresError;
 use super::connection::control::{ControlConnection, first_cell};
 
 /// A busy database always has open transactions, and most of them end within this time.
-const PATIENCE: Duration = Duration::from_secs(2);
-const POLL: Duration = Duration::from_millis(50);
+const LONG_WAIT_THRESHOLD: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Waits a moment for the transactions that write to these tables now. Returns the ids of those that stay open.
 /// A logical message takes no lock, so with `reads_messages` every writer in the database counts.
@@ -18,10 +18,10 @@ pub(crate) async fn find_long_running_writer_xids(
     tables: &[u32],
     reads_messages: bool,
 ) -> Result<Vec<String>, PostgresError> {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + LONG_WAIT_THRESHOLD;
     let mut lasting = query_writer_xids(control, tables, reads_messages).await?;
     while !lasting.is_empty() && Instant::now() < deadline {
-        sleep(POLL).await;
+        sleep(POLL_INTERVAL).await;
         let open = query_writer_xids(control, tables, reads_messages).await?;
         lasting.retain(|xid| open.contains(xid));
     }

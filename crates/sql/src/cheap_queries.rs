@@ -9,8 +9,8 @@ use super::{ColumnUse, PlannedSort, QueryRow, SqlConnection, TableDescription, j
 
 const QUERY_TIME_LIMIT: Duration = Duration::from_secs(3);
 /// A table with this many rows is not sorted without an index.
-const MOST_SORTED: u64 = 10_000;
-const MOST_COUNTED: u64 = 100_000;
+const MAX_SORTED: u64 = 10_000;
+const MAX_COUNTED: u64 = 100_000;
 /// The number of pages that are read at the end of a PostgreSQL table.
 const LAST_PAGES: u64 = 128;
 impl dyn SqlConnection {
@@ -32,7 +32,7 @@ impl dyn SqlConnection {
             let condition = join_with_and([table.published.clone(), wanted.condition.map(str::to_owned), condition]);
             format!("{select} WHERE {condition} {order} LIMIT {}", wanted.most)
         };
-        let is_small = self.count_rows_up_to(table, "TRUE", MOST_SORTED).await? < MOST_SORTED;
+        let is_small = self.count_rows_up_to(table, "TRUE", MAX_SORTED).await? < MAX_SORTED;
         let mut queries = Vec::new();
         for at in table.increasing_columns(time) {
             let column = &table.columns[at].quoted;
@@ -82,8 +82,8 @@ impl dyn SqlConnection {
 
     /// The number of rows in words, such as "about 20 rows". `None` if the table is empty, or nothing is known.
     pub(crate) async fn describe_row_count(&mut self, table: &TableDescription) -> Option<String> {
-        let (precision, rows) = match (self.count_rows_up_to(table, "TRUE", MOST_COUNTED).await, table.dialect) {
-            (Ok(MOST_COUNTED), _) => ("at least ", MOST_COUNTED),
+        let (precision, rows) = match (self.count_rows_up_to(table, "TRUE", MAX_COUNTED).await, table.dialect) {
+            (Ok(MAX_COUNTED), _) => ("at least ", MAX_COUNTED),
             (Ok(rows), _) => ("", rows),
             // The statistics need no right on the table.
             (Err(_), SqlDialect::Postgres) => {

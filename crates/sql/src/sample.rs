@@ -50,7 +50,7 @@ impl<'a> SqlRowSampler<'a> {
         let all = Vec::from_iter(0..table.columns.len());
         let (mut rows, mut bytes) = (Vec::new(), 0);
         let mut take = |cells| {
-            if bytes >= wanted.most_bytes {
+            if bytes >= wanted.max_bytes {
                 return;
             }
             let mut values = vec![CellValue::Absent; all.len()];
@@ -84,7 +84,7 @@ impl<'a> SqlRowSampler<'a> {
         }
         Ok(SampledRows {
             count,
-            is_complete: count < wanted.most && bytes < wanted.most_bytes,
+            is_complete: count < wanted.most && bytes < wanted.max_bytes,
             choice,
             events,
             future_columns,

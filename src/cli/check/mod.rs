@@ -34,7 +34,7 @@ use super::shared::new_file::DRAFT_LINE;
 use super::shared::pipeline_choice::PipelineListArguments;
 
 /// How long `check` waits for a checkpoint on a server.
-const CHECKPOINT_PATIENCE: Duration = Duration::from_secs(10);
+const CHECKPOINT_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Args)]
 pub(super) struct CheckArguments {
@@ -112,7 +112,7 @@ async fn read_checkpoint_or_earlier_run_signs(
 ) -> (Option<PositionOrMarks>, Vec<Finding>) {
     const SUBJECT: &str = "checkpoint";
     let unread = |reason| Finding::warning(SUBJECT, format!("not compared with the database: {reason}"));
-    let finding = match timeout(CHECKPOINT_PATIENCE, checkpoints::peek_checkpoint(pipeline, state_dir)).await {
+    let finding = match timeout(CHECKPOINT_TIMEOUT, checkpoints::peek_checkpoint(pipeline, state_dir)).await {
         Ok(Ok(document)) => {
             let beginning = identity
                 .position_or_earlier_run_marks(document.map(|document| document.position))
@@ -126,7 +126,7 @@ async fn read_checkpoint_or_earlier_run_signs(
         // The store's own finding says whether that is a failure.
         Ok(Err(error)) if error.is_store_inaccessible() => unread(error_chain(&error)),
         Ok(Err(error)) => Finding::bad(SUBJECT, error_chain(&error)),
-        Err(_) => unread(format!("its store did not answer within {CHECKPOINT_PATIENCE:?}")),
+        Err(_) => unread(format!("its store did not answer within {CHECKPOINT_TIMEOUT:?}")),
     };
     (None, vec![finding])
 }

@@ -18,8 +18,8 @@ use tailpost_readers::scan::{EventScan, ScanOutcome};
 
 const PARTITIONS: &str = "partitions";
 const REPEATS: &str = "repeats";
-const LONGEST_COUNT: Duration = Duration::from_secs(10);
-const LONGEST_TOPIC_SEARCH: Duration = Duration::from_secs(5);
+const MAX_COUNT: Duration = Duration::from_secs(10);
+const MAX_TOPIC_SEARCH: Duration = Duration::from_secs(5);
 
 /// `tried` has the records of the newest rows, by the id of their sink.
 pub(super) async fn compare_with_topics(
@@ -105,7 +105,7 @@ fn check_matching_topics(
     topics: &[Arc<str>],
     is_first_start: bool,
 ) -> Option<Finding> {
-    let deadline = Instant::now() + LONGEST_TOPIC_SEARCH;
+    let deadline = Instant::now() + MAX_TOPIC_SEARCH;
     let in_time = topics.iter().take_while(|_| Instant::now() < deadline);
     let (mut unread, mut fitting, mut moved) = (topics.len(), 0_usize, Vec::new());
     for sample in in_time.filter_map(|topic| sampler.read_newest_keys(topic)) {
@@ -193,7 +193,7 @@ fn find_rows_sent_since_trial(
 pub(super) async fn count_events_of_first_start(pipeline: &Pipeline) -> Option<Finding> {
     let (mut scan, deadline) = (
         EventScan::open_events_of_first_start(pipeline),
-        Instant::now() + LONGEST_COUNT,
+        Instant::now() + MAX_COUNT,
     );
     let mut count = 0;
     let precision = loop {

@@ -23,10 +23,10 @@ use super::shared_ids::{CountedOutbox, find_shared_ids};
 
 const SUBJECT: &str = "rows";
 /// A wildcard can select thousands of tables.
-const MOST_TABLES: usize = 20;
+const MAX_TABLES: usize = 20;
 const TRIED_ROWS: WantedRows<'_> = WantedRows {
     most: 10,
-    most_bytes: usize::MAX,
+    max_bytes: usize::MAX,
     condition: None,
 };
 
@@ -83,7 +83,7 @@ impl SampleRowDryRun {
             let text = "none to try, because the DSN's user sees no selected table that stores rows";
             self.findings.push(Finding::good(SUBJECT, text));
         }
-        for _ in 0..MOST_TABLES {
+        for _ in 0..MAX_TABLES {
             let Some(sample) = sampler.sample_next_table(TRIED_ROWS).await else {
                 break;
             };
@@ -91,7 +91,7 @@ impl SampleRowDryRun {
         }
         self.findings.extend(find_shared_ids(&self.counted_outboxes));
         if let left @ 1.. = sampler.remaining_table_count() {
-            let text = format!("only the first {MOST_TABLES} tables were tried, and {left} more were not");
+            let text = format!("only the first {MAX_TABLES} tables were tried, and {left} more were not");
             self.findings.push(Finding::warning(SUBJECT, text));
         }
         sampler.close().await;

@@ -24,8 +24,8 @@ const PARTITIONS: i32 = 4;
 /// The capacity, in records, of the channel from the consumer thread to the demo.
 const CHANNEL: usize = 1024;
 /// The timeout of one consumer poll, which is also the longest delay before the consumer thread notices a stop.
-const POLL: Duration = Duration::from_millis(50);
-const REQUEST: Duration = Duration::from_secs(10);
+const POLL_TIMEOUT: Duration = Duration::from_millis(50);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// An offset for each topic and partition.
 type Offsets = HashMap<(String, i32), i64>;
@@ -176,7 +176,7 @@ fn forward_records(
     stop: &AtomicBool,
 ) {
     while !stop.load(Ordering::Acquire) {
-        let arrival = match consumer.poll(POLL) {
+        let arrival = match consumer.poll(POLL_TIMEOUT) {
             None => continue,
             Some(Ok(message)) => Ok(to_consumed_record(&message)),
             Some(Err(error)) => Err(error),
@@ -206,7 +206,7 @@ fn fetch_end_offsets(consumer: &BaseConsumer, topics: &[&str]) -> Result<Offsets
     let mut ends = Offsets::new();
     for topic in topics {
         for partition in 0..PARTITIONS {
-            let (_, end) = consumer.fetch_watermarks(topic, partition, REQUEST)?;
+            let (_, end) = consumer.fetch_watermarks(topic, partition, REQUEST_TIMEOUT)?;
             ends.insert(((*topic).to_owned(), partition), end);
         }
     }

@@ -13,7 +13,7 @@ use super::wait;
 /// The number of log lines that the demo shows when a child process fails.
 const SHOWN_LINES: usize = 12;
 /// How long a child process gets to exit before the demo kills it.
-const PATIENCE: Duration = Duration::from_secs(10);
+const EXIT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A child process of the demo. Dropping this value stops the process if it still runs.
 #[derive(Debug)]
@@ -143,8 +143,8 @@ impl Drop for ChildProcess {
         let started = Instant::now();
         let patience = match self.farewell {
             StopMethod::Kill => Duration::ZERO,
-            StopMethod::Wait => PATIENCE,
-            StopMethod::Signal(name) => self.send_signal(name).map_or(Duration::ZERO, |()| PATIENCE),
+            StopMethod::Wait => EXIT_TIMEOUT,
+            StopMethod::Signal(name) => self.send_signal(name).map_or(Duration::ZERO, |()| EXIT_TIMEOUT),
         };
         while let Ok(None) = self.child.try_wait() {
             if started.elapsed() >= patience {
@@ -152,7 +152,7 @@ impl Drop for ChildProcess {
                 let _ = self.child.wait();
                 return;
             }
-            thread::sleep(wait::POLL);
+            thread::sleep(wait::POLL_INTERVAL);
         }
     }
 }

@@ -17,8 +17,8 @@ use super::wait;
 const PIPELINE: &str = "demo";
 const SOURCE: &str = "shop";
 
-const STREAMING: Duration = Duration::from_secs(30);
-const DRAIN: Duration = Duration::from_secs(40);
+const START_TIMEOUT: Duration = Duration::from_secs(30);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(40);
 
 /// The settings that the demo needs to start the relay.
 #[derive(Debug)]
@@ -87,7 +87,7 @@ impl DemoRelay {
             self.folder.join("relay.log"),
             StopMethod::Kill,
         )?;
-        let streaming = wait::poll_until_some("the relay to start streaming", STREAMING, async || {
+        let streaming = wait::poll_until_some("the relay to start streaming", START_TIMEOUT, async || {
             process.require_still_running()?;
             Ok(session.is_relay_streaming().await?.then_some(()))
         })
@@ -111,7 +111,7 @@ impl RelayProcess {
     pub(super) async fn stop(mut self) -> Result<(), DemoError> {
         self.process.send_signal("TERM")?;
         self.process
-            .wait_for_success("the relay to deliver its in-flight records and exit", DRAIN)
+            .wait_for_success("the relay to deliver its in-flight records and exit", DRAIN_TIMEOUT)
             .await
     }
 

@@ -27,7 +27,7 @@ const KEYS: u64 = 500;
 const PER_TRANSACTION: u64 = 1_000;
 /// The delay between the demo's transactions. Together they take four seconds, so that some checkpoints are saved
 /// meanwhile.
-const PACE: Duration = Duration::from_millis(200);
+const TRANSACTION_INTERVAL: Duration = Duration::from_millis(200);
 /// The number of received messages at which the demo kills the relay. It lies early in a transaction, whose rest is
 /// still in flight.
 const KILLED_AT: u64 = 10_100;
@@ -35,9 +35,9 @@ const KILLED_AT: u64 = 10_100;
 /// always comes mid-stream.
 const BEFORE_THE_KILL: u64 = 18_000;
 
-const ARRIVES: Duration = Duration::from_secs(30);
-const SAVED: Duration = Duration::from_secs(30);
-const CONFIRMED: Duration = Duration::from_secs(30);
+const ARRIVAL_TIMEOUT: Duration = Duration::from_secs(30);
+const SAVE_TIMEOUT: Duration = Duration::from_secs(30);
+const CONFIRM_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Everything that the demo starts. The field order is the drop order, from the relay down to the folder.
 #[derive(Debug)]
@@ -170,7 +170,7 @@ impl DemoResources {
     /// Waits until the checkpoint covers everything committed so far, and that position is confirmed to the database.
     async fn wait_until_log_end_confirmed(&mut self, application: &mut DemoConnection) -> Result<String, DemoError> {
         let end = application.fetch_log_end().await?;
-        let saved = wait::poll_until_some("the checkpoint to be saved", SAVED, async || {
+        let saved = wait::poll_until_some("the checkpoint to be saved", SAVE_TIMEOUT, async || {
             Ok(self
                 .relay
                 .read_checkpoint()?
@@ -180,7 +180,7 @@ impl DemoResources {
         saved.map_err(|error| self.add_relay_state_to_error(error))?;
         let confirmed = wait::poll_until_some(
             "the relay to confirm its position to the database",
-            CONFIRMED,
+            CONFIRM_TIMEOUT,
             async || application.message_if_log_confirmed_up_to(end).await,
         )
         .await;
@@ -205,7 +205,7 @@ impl DemoResources {
     }
 
     async fn wait_for_record(&mut self, what: &'static str) -> Result<ConsumedRecord, DemoError> {
-        match self.broker.wait_for_record(what, ARRIVES).await {
+        match self.broker.wait_for_record(what, ARRIVAL_TIMEOUT).await {
             Ok(arrival) if arrival.key == ROLLED_BACK_KEY => Err(DemoError::RolledBackArrived),
             Ok(arrival) => Ok(arrival),
             Err(error) => Err(self.add_relay_state_to_error(error)),
@@ -222,7 +222,7 @@ impl DemoResources {
             "{} messages for {KEYS} keys, in {} batches like this one, one every {} ms:",
             format_thousands(MESSAGES),
             MESSAGES / PER_TRANSACTION,
-            PACE.as_millis()
+            TRANSACTION_INTERVAL.as_millis()
         ))?;
         printer.print_code(&next_transaction_sql(self.script, 0))?;
         let mut count = DeliveryCounter::new(MESSAGES as usize);
@@ -230,7 +230,7 @@ impl DemoResources {
         let killed = Cell::new(false);
         let script = self.script;
         let write = async {
-            let mut pace = interval(PACE);
+            let mut pace = interval(TRANSACTION_INTERVAL);
             // Never cancel a commit in progress, because its outcome would be unknown.
             while committed.get() < BEFORE_THE_KILL && !killed.get() {
                 pace.tick().await;

@@ -7,7 +7,7 @@ use tokio::time::{Instant, sleep};
 use super::error::DemoError;
 
 /// The interval between two checks of a condition that the demo waits for.
-pub(super) const POLL: Duration = Duration::from_millis(20);
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Calls `look` repeatedly until it returns a value, and fails once `limit` has passed.
 pub(super) async fn poll_until_some<T>(
@@ -23,7 +23,7 @@ pub(super) async fn poll_until_some<T>(
         if Instant::now() >= deadline {
             return Err(wait_timed_out_error(what, limit));
         }
-        sleep(POLL).await;
+        sleep(POLL_INTERVAL).await;
     }
 }
 

@@ -15,7 +15,7 @@ use crate::cli::shared::output::escape_control_chars;
 /// Maximum number of characters in a table cell. Longer texts are cut.
 const WIDEST: usize = 60;
 /// Maximum number of bytes of a value in the text of `dlq show`.
-const LONGEST_VALUE: usize = 8 * 1024;
+const MAX_VALUE: usize = 8 * 1024;
 /// Bytes in a line of a hex dump.
 const DUMP: usize = 16;
 
@@ -138,7 +138,7 @@ pub(super) fn format_details(listed: &ListedDeadLetter) -> String {
             let _ = writeln!(out, "value ({} bytes)", value.len());
             match as_printable_text(value) {
                 Some(text) => {
-                    let text = (0..=LONGEST_VALUE)
+                    let text = (0..=MAX_VALUE)
                         .rev()
                         .find_map(|end| text.get(..end))
                         .unwrap_or_default();
@@ -147,9 +147,9 @@ pub(super) fn format_details(listed: &ListedDeadLetter) -> String {
                         out.push('\n');
                     }
                 }
-                None => write_hex_dump(&mut out, value.get(..LONGEST_VALUE).unwrap_or(value)),
+                None => write_hex_dump(&mut out, value.get(..MAX_VALUE).unwrap_or(value)),
             }
-            if value.len() > LONGEST_VALUE {
+            if value.len() > MAX_VALUE {
                 out.push_str("… the value is cut here; --json prints all of it\n");
             }
         }

@@ -129,11 +129,11 @@ fn parse_timeout(text: &str) -> Result<Duration, ParseValueError> {
 }
 
 /// How long the current dead letter may take after a signal.
-const STOP_PATIENCE: Duration = Duration::from_secs(5);
+const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 /// A group is sent once it has this many bytes, so that it fits into the time limit of one dead letter.
 const GROUP_BYTES: usize = 1024 * 1024;
 /// A dry run must end even if the target is away.
-const COMPACTION_CHECK_PATIENCE: Duration = Duration::from_secs(10);
+const COMPACTION_CHECK_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The number of dead letters with each outcome.
 #[derive(Debug, Default)]
@@ -184,7 +184,7 @@ pub(super) async fn run(
         }
         let out_of_patience = async {
             stop.cancelled().await;
-            tokio::time::sleep(STOP_PATIENCE).await;
+            tokio::time::sleep(STOP_TIMEOUT).await;
         };
         let replay = async {
             replayer.replay_dead_letter(*id, letter).await?;
@@ -542,7 +542,7 @@ impl<'a, 'p> DeadLetterReplayer<'a, 'p> {
         for sink in self.sinks.drain(..) {
             sink.sender.close().await;
             drop(sink.topics);
-            let _ = tokio::time::timeout(COMPACTION_CHECK_PATIENCE, sink.compaction_check).await;
+            let _ = tokio::time::timeout(COMPACTION_CHECK_TIMEOUT, sink.compaction_check).await;
         }
         if let Some(dispatches) = self.dispatches.take() {
             let lost = dispatches.close().await;

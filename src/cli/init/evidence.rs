@@ -13,17 +13,17 @@ use tailpost_core::report::error_text::error_chain;
 use tailpost_learn::sample::PollerSample;
 use tailpost_learn::waiting::Selection;
 use tailpost_readers::comparison::sent_records::{
-    MOST_ROW_BYTES, MOST_ROWS, build_records, list_topics, read_newest_rows, select_newest_rows,
+    MAX_ROW_BYTES, MAX_ROWS, build_records, list_topics, read_newest_rows, select_newest_rows,
 };
 use tailpost_readers::read_back::TopicSampler;
 
 /// A poller seems to work if its newest record is younger than this.
 const ACTIVE_MS: i64 = 60_000;
 /// How long a working poller may take to send a row that was read.
-const POLLER_PATIENCE: Duration = Duration::from_secs(10);
+const POLLER_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a working poller may take to mark or delete a row that it has sent.
-const MARK_PATIENCE: Duration = Duration::from_secs(2);
-const PAUSE: Duration = Duration::from_millis(250);
+const MARK_TIMEOUT: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 pub(super) struct TopicEvidence {
     /// The file before anything was learnt.
@@ -67,10 +67,10 @@ impl TopicEvidence {
         let (begun, mut last_pair_at) = (Instant::now(), Instant::now());
         while self.sample.has_few_pairs()
             && self.is_poller_active()
-            && begun.elapsed() < POLLER_PATIENCE
-            && (self.sample.pairs.is_empty() || last_pair_at.elapsed() < MARK_PATIENCE)
+            && begun.elapsed() < POLLER_TIMEOUT
+            && (self.sample.pairs.is_empty() || last_pair_at.elapsed() < MARK_TIMEOUT)
         {
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
             let pairs = self.sample.pairs.len();
             self.add_new_rows().await;
             self.sample = self.read_and_pair_records()?;
@@ -112,7 +112,7 @@ impl TopicEvidence {
 
     async fn add_new_rows(&mut self) {
         let bytes: usize = self.sample.rows.iter().map(ChangeEvent::byte_len).sum();
-        if self.sample.rows.len() < MOST_ROWS && bytes < MOST_ROW_BYTES {
+        if self.sample.rows.len() < MAX_ROWS && bytes < MAX_ROW_BYTES {
             let known = HashSet::<_>::from_iter(self.sample.rows.iter().map(identify));
             let mut rows = read_newest_rows(&self.guess).await.unwrap_or_default();
             rows.retain(|row| !known.contains(&identify(row)));
@@ -130,10 +130,10 @@ impl TopicEvidence {
 
     /// The rows are selected before the records are read again, so a row that the poller sends meanwhile has its record.
     pub(super) async fn select_rows(&self, condition: &str) -> Option<Selection> {
-        let deadline = Instant::now() + MARK_PATIENCE;
+        let deadline = Instant::now() + MARK_TIMEOUT;
         let (mut selection, mut outside) = self.select_once(Some(condition)).await?;
         while selection.count_repeats(&self.sample) > 0 && self.is_poller_active() && Instant::now() < deadline {
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
             (selection, outside) = self.select_once(Some(condition)).await?;
         }
         if selection.count_repeats(&self.sample) > 0 {

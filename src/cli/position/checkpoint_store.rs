@@ -123,7 +123,7 @@ impl<'p> PipelineCheckpoint<'p> {
                 CheckpointChange::Import | CheckpointChange::Selection => store.save(&position).await,
             };
             match kept {
-                Err(error) if error.is_fenced() && tries < MOST_TRIES => tries += 1,
+                Err(error) if error.is_fenced() && tries < MAX_TRIES => tries += 1,
                 result => {
                     result?;
                     return Ok((saved, position));
@@ -135,7 +135,7 @@ impl<'p> PipelineCheckpoint<'p> {
 
 /// The maximum number of attempts to save a position while a running instance keeps taking the store back. A few are
 /// enough, because the instance waits longer each time.
-const MOST_TRIES: u32 = 10;
+const MAX_TRIES: u32 = 10;
 
 /// The content of a checkpoint store at the time when it was opened.
 #[derive(Debug)]

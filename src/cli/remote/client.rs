@@ -20,7 +20,7 @@ use crate::cli::shared::option_values::parse_token;
 use crate::cli::shared::pipeline_choice::quoted_list;
 
 /// The timeout of an HTTP request to a running tailpost process.
-const PATIENCE: Duration = Duration::from_secs(10);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The address of the running process that a command calls.
 #[derive(Debug, Args)]
@@ -216,9 +216,9 @@ fn with_bearer_token(request: RequestBuilder, token: Option<&SecretString>) -> R
     }
 }
 
-/// Returns a builder for an HTTP client whose requests time out after `PATIENCE`.
+/// Returns a builder for an HTTP client whose requests time out after `REQUEST_TIMEOUT`.
 pub(crate) fn http_client_builder() -> reqwest::ClientBuilder {
-    http::client_builder_with_system_roots().timeout(PATIENCE)
+    http::client_builder_with_system_roots().timeout(REQUEST_TIMEOUT)
 }
 
 async fn read_json_response<T: DeserializeOwned>(

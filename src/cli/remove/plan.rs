@@ -41,7 +41,7 @@ use super::obstacle::RemovalObstacle;
 use crate::cli::shared::pipeline_choice::pipeline_file_of_last_run;
 
 /// The search for waiting events ends at this number.
-const MOST_COUNTED_EVENTS: usize = 10_000;
+const MAX_COUNTED_EVENTS: usize = 10_000;
 
 pub(super) enum RemovalStep {
     Database(Box<dyn DatabaseRemovalStep>),
@@ -261,7 +261,7 @@ impl<'a> RemovalPlan<'a> {
         let enough = CancellationToken::new();
         let reading = read_batches_to_log_end(&self.file.pipeline, saved.clone(), |batch| {
             count += batch.events.len();
-            if count >= MOST_COUNTED_EVENTS {
+            if count >= MAX_COUNTED_EVENTS {
                 enough.cancel();
             }
             Ok(())
@@ -274,7 +274,7 @@ impl<'a> RemovalPlan<'a> {
                 None if count == 0 => return None,
                 None => count.to_string(),
             },
-            None => format!("{MOST_COUNTED_EVENTS} or more"),
+            None => format!("{MAX_COUNTED_EVENTS} or more"),
         };
         Some(RemovalObstacle::WaitingEvents {
             count,

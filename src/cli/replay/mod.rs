@@ -49,7 +49,7 @@ const WORDS: CommandVerbForms = CommandVerbForms {
     takes: "sends",
 };
 const WITHOUT_LOOK: &str = "try again, or name the events with --id or --ids, which sends them without that search";
-const CHECKPOINT_PATIENCE: Duration = Duration::from_secs(5);
+const CHECKPOINT_TIMEOUT: Duration = Duration::from_secs(5);
 const CHECKPOINT_POLL: Duration = Duration::from_millis(200);
 
 #[derive(Debug, Args)]
@@ -316,7 +316,7 @@ impl ReplayArguments {
     /// Reads the checkpoint. It follows the delivery by a moment, so this waits a little for it to reach the present.
     async fn wait_for_checkpoint_to_catch_up(&self, pipeline: &Pipeline) -> Result<Position, ReplayError> {
         let end = sources::of(&pipeline.source).query_log_end().await?;
-        let deadline = Instant::now() + CHECKPOINT_PATIENCE;
+        let deadline = Instant::now() + CHECKPOINT_TIMEOUT;
         loop {
             let saved = read_saved_position(pipeline, self.pipeline.state_dir()).await?;
             let saved = saved.ok_or(ReplayError::NoCheckpoint)?;

@@ -19,8 +19,8 @@ use tokio::time::timeout;
 use crate::cli::shared::pipeline_choice::pipeline_file_of_last_run;
 
 const FIRST_PAUSE: Duration = Duration::from_secs(1);
-const LONGEST_PAUSE: Duration = Duration::from_secs(60);
-const SERVER_PATIENCE: Duration = Duration::from_secs(5);
+const MAX_PAUSE: Duration = Duration::from_secs(60);
+const SERVER_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) type SourcesByPipeline = BTreeMap<String, SourceConfig>;
 
@@ -51,7 +51,7 @@ pub(super) async fn watch_for_abandoned_slots(
         pause = match timeout(pause, sources.changed()).await {
             Ok(Ok(())) => FIRST_PAUSE,
             Ok(Err(_)) => return,
-            Err(_) => (pause * 2).min(LONGEST_PAUSE),
+            Err(_) => (pause * 2).min(MAX_PAUSE),
         };
     }
 }
@@ -114,7 +114,7 @@ impl AbandonedSlotSearch {
             .chain(self.known_sources.values())
         {
             if let Some(slot) = slot_of(source)
-                && let Ok(Some(is_idle)) = timeout(SERVER_PATIENCE, slot.is_idle(&copy.position)).await
+                && let Ok(Some(is_idle)) = timeout(SERVER_TIMEOUT, slot.is_idle(&copy.position)).await
             {
                 return Some(is_idle);
             }

@@ -16,7 +16,7 @@ use tokio::time::sleep;
 
 /// How often `--watch` looks at the files. File system events would miss network drives, and the links that Kubernetes
 /// exchanges.
-const LOOK: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The result of reading the files again.
 #[derive(Debug)]
@@ -67,7 +67,7 @@ impl FileWatcher {
             tokio::select! {
                 _ = self.hangups.recv() => break (true, None),
                 Some(answer) = self.requests.recv() => break (true, Some(answer)),
-                () = sleep(LOOK) => {}
+                () = sleep(POLL_INTERVAL) => {}
             }
             if !self.watches {
                 match self.reload_if_secrets_changed().await {

@@ -8,7 +8,7 @@ use tailpost_processors::{SharedEventId, WantedEventIds};
 use tailpost_source::TimeRange;
 use tailpost_source::replay::SharedReplayFindings;
 
-const MOST_NAMED_IDS: usize = 10;
+const MAX_NAMED_IDS: usize = 10;
 
 /// The words for a command's work in messages, such as "replay", "replayed" and "sends".
 #[derive(Clone, Copy)]
@@ -119,7 +119,7 @@ impl RangeCoverageGaps {
             let named = Vec::from_iter(
                 unmet
                     .iter()
-                    .take(MOST_NAMED_IDS)
+                    .take(MAX_NAMED_IDS)
                     .map(|id| format!("`{:.80}`", id.escape_debug().to_string())),
             );
             self.add_failure(format!(

@@ -8,8 +8,8 @@ use tailpost_readers::comparison::ShowProgress;
 
 use super::output::{print_to_stderr, terminal_columns};
 
-const REDRAW: Duration = Duration::from_millis(200);
-const LOG_LINE: Duration = Duration::from_secs(5);
+const REDRAW_INTERVAL: Duration = Duration::from_millis(200);
+const LOG_INTERVAL: Duration = Duration::from_secs(5);
 const BAR_CELLS: usize = 20;
 const ERASE_LINE: &str = "\x1b[K";
 
@@ -62,7 +62,13 @@ impl ProgressBar {
 
     /// Like [`Self::update`], but the caller writes the log line.
     pub(in crate::cli) fn draw_or_log(&mut self, count: u64, fraction: Option<f64>, log: impl FnOnce()) {
-        if self.shown_at.elapsed() < if self.is_terminal { REDRAW } else { LOG_LINE } {
+        if self.shown_at.elapsed()
+            < if self.is_terminal {
+                REDRAW_INTERVAL
+            } else {
+                LOG_INTERVAL
+            }
+        {
             return;
         }
         self.shown_at = Instant::now();

@@ -15,7 +15,7 @@ use tailpost_config::{LoadedPipeline, Pipeline};
 use tailpost_core::delivery::DeliveryError;
 use tailpost_core::report::error_text::error_chain;
 use tailpost_observe::logs::{self, LogFormat};
-use tailpost_readers::comparison::{MOST_TOPICS, describe_temporary_file_error};
+use tailpost_readers::comparison::{MAX_TOPICS, describe_temporary_file_error};
 use tailpost_readers::scan::ScanError;
 use tailpost_source::SourceError;
 use tailpost_stores::checkpoints::CheckpointError;
@@ -79,7 +79,7 @@ enum VerifyError {
     NoCheckpoint,
     #[error("the pipeline is in its backfill. Remedy: verify when the backfill is complete")]
     InBackfill,
-    #[error("the events go to more than {MOST_TOPICS} topics. Remedy: verify a shorter time")]
+    #[error("the events go to more than {MAX_TOPICS} topics. Remedy: verify a shorter time")]
     TooManyTopics,
     #[error("{}", describe_temporary_file_error(.0))]
     TemporaryFile(io::Error),

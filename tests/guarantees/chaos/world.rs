@@ -29,7 +29,7 @@ pub const MAX_MESSAGE_BYTES: usize = 100_000;
 /// The delay that a slow link adds to each chunk of at most 64 KiB.
 const SLOW: Duration = Duration::from_millis(60);
 /// How long a fault waits for events to be published.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 /// How often to check whether a fault or the run has ended.
 const POLL: Duration = Duration::from_millis(20);
 
@@ -204,7 +204,7 @@ impl World {
     /// Waits until the relay publishes.
     fn wait_in_motion(&self) {
         let mut before = u64::MAX;
-        let end = Instant::now() + PATIENCE;
+        let end = Instant::now() + TIMEOUT;
         while !self.is_over() && Instant::now() < end {
             let published: u64 = self.instances().map(|instance| instance.relay.published()).sum();
             if published > before {

@@ -359,7 +359,7 @@ impl Reader {
     /// offsets too.
     pub fn all(&mut self) -> &[Record] {
         /// A consumer can give up a partition that the brokers are still creating. So after this time it gets its partitions again.
-        const LONGEST_SILENCE: Duration = Duration::from_secs(10);
+        const MAX_SILENCE: Duration = Duration::from_secs(10);
         for topic in self.topics.clone() {
             // Use a new consumer: a consumer reports the end of a partition only once.
             let consumer = self.kafka.consumer(self.isolation);
@@ -375,7 +375,7 @@ impl Reader {
                     consumer
                         .assign(&self.next_offsets(&topic, &unread))
                         .expect("assign partitions");
-                    assign_at = Instant::now() + LONGEST_SILENCE;
+                    assign_at = Instant::now() + MAX_SILENCE;
                 }
                 match consumer.poll(Duration::from_millis(100)) {
                     Some(Ok(message)) => self.collect(Record::from(&message)),
@@ -385,7 +385,7 @@ impl Reader {
                     // Keep trying until the broker is back or the deadline passes.
                     Some(Err(_)) | None => continue,
                 }
-                assign_at = Instant::now() + LONGEST_SILENCE;
+                assign_at = Instant::now() + MAX_SILENCE;
             }
         }
         &self.records

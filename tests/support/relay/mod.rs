@@ -578,9 +578,9 @@ impl Relay {
     /// slow machine fails no long backfill.
     pub fn wait_while_publishing(&mut self, deadline: Duration, what: &str, condition: impl Fn(&mut Self) -> bool) {
         /// The wait has an end, because the relay could be sending the same events in a loop.
-        const LONGEST_WAIT: Duration = Duration::from_mins(30);
+        const MAX_WAIT: Duration = Duration::from_mins(30);
         let (mut end, mut published) = (Instant::now() + deadline, 0);
-        eventually(LONGEST_WAIT, what, || {
+        eventually(MAX_WAIT, what, || {
             if Instant::now() >= end {
                 let before = std::mem::replace(&mut published, self.published());
                 assert!(

@@ -11,13 +11,13 @@ use crate::error::BenchError;
 use crate::pipeline::Pipeline;
 use crate::results::{Comparison, Verdict};
 
-pub(super) const LEAST_DRAIN_RATIO: f64 = 0.9;
+pub(super) const MIN_DRAIN_RATIO: f64 = 0.9;
 const DRAINED_ROWS: u64 = 1_000_000;
 const ROWS_PER_SECOND: u64 = 5_000;
 const STATEMENTS_PER_SECOND: u32 = 10;
 const WRITING_SECONDS: u32 = 40;
 /// The clean-up keeps up if the table has the rows of at most this many seconds: its `after`, and five more.
-const MOST_SECONDS_LEFT: u64 = 15;
+const MAX_SECONDS_LEFT: u64 = 15;
 const NOW: &str = "current_timestamp(6)";
 
 /// PostgreSQL decodes the log before a slot's position again at each start, until the slot has moved past it.
@@ -57,7 +57,7 @@ pub(super) fn keep_up(
     let left = database.rows(&format!("SELECT count(*) FROM kept WHERE id > {last_old}"))?;
     running.stop()?;
     database.run("TRUNCATE kept")?;
-    let most = ROWS_PER_SECOND * MOST_SECONDS_LEFT;
+    let most = ROWS_PER_SECOND * MAX_SECONDS_LEFT;
     Ok(Verdict {
         row: row.to_owned(),
         what: format!("{title}: new rows that a clean-up with `after: 10s` leaves in a large table"),

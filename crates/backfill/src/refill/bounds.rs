@@ -11,7 +11,7 @@ use tailpost_source::replay::PublishHistory;
 /// A row is taken to be committed at most this long after its time.
 pub const COMMIT_DELAY_US: i64 = 60_000_000;
 /// With a shorter `cleanup.after`, the clean-up can delete among the rows that follow the last horizon.
-pub(crate) const SHORTEST_SAFE_AGE: Duration = Duration::from_secs(600);
+pub(crate) const MIN_SAFE_AGE: Duration = Duration::from_secs(600);
 
 /// A place in an outbox. A row lies after it if the row has this time or a later one, or if its counter is higher than `key`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -116,7 +116,7 @@ impl OutboxPast {
         // The clean-up runs only while the checkpoint follows the log, and so do the horizons. So however long the outage
         // was, the rows after a horizon that had kept up with the rows were too young to be deleted.
         let is_current = |horizon_us: &i64| *horizon_us >= history.until_us - COMMIT_DELAY_US;
-        let is_slow = self.cleanup_age >= Some(SHORTEST_SAFE_AGE);
+        let is_slow = self.cleanup_age >= Some(MIN_SAFE_AGE);
         Some(match self.horizon_us.filter(|time| is_slow && is_current(time)) {
             Some(horizon_us) => RowBound {
                 time_us: Some(cleaned_until_us.min(horizon_us - COMMIT_DELAY_US)),

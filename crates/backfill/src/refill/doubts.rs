@@ -10,7 +10,7 @@ use tailpost_config::syntax::quantity::format_duration;
 use tailpost_core::report::diagnosis::Diagnosis;
 use tailpost_core::report::plural::count_of;
 
-use super::bounds::SHORTEST_SAFE_AGE;
+use super::bounds::MIN_SAFE_AGE;
 
 /// The facts about an outbox that hold in every gap.
 #[derive(Debug, Clone)]
@@ -144,11 +144,11 @@ impl OutboxOutlook {
             cause: format!("has no counter that shows the order of its {}", self.traits.words.rows),
             remedy: Some(self.traits.words.how_to_order.to_owned()),
         });
-        let early = cleanup_age.filter(|age| *age < SHORTEST_SAFE_AGE).map(|_| Diagnosis {
+        let early = cleanup_age.filter(|age| *age < MIN_SAFE_AGE).map(|_| Diagnosis {
             cause: "is cleaned up so early that a key could end on an old event".to_owned(),
             remedy: Some(format!(
                 "set `cleanup.after` to {} or more",
-                format_duration(SHORTEST_SAFE_AGE)
+                format_duration(MIN_SAFE_AGE)
             )),
         });
         let own = [unordered, early].into_iter().flatten();

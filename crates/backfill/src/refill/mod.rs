@@ -25,7 +25,7 @@ use tailpost_source::{PipelineIdentity, RecoveryAction, SourceError, TableError}
 use crate::Rows;
 
 /// A halt names no more doubts than this.
-const MOST_NAMED_DOUBTS: usize = 5;
+const MAX_NAMED_DOUBTS: usize = 5;
 
 /// What follows when a connection has ended with an error.
 pub enum GapResponse {
@@ -171,7 +171,7 @@ fn offer_refill(
     let halt = Diagnosis::from_message(error_chain(&error));
     let mut cause = format!("{}. A refill would send {}", halt.cause, survey.describe_count());
     if !doubts.is_empty() {
-        let named = &doubts[..doubts.len().min(MOST_NAMED_DOUBTS)];
+        let named = &doubts[..doubts.len().min(MAX_NAMED_DOUBTS)];
         cause += &format!(". Only an operator may begin it, because {}", named.join(", and "));
         if let more @ 1.. = doubts.len() - named.len() {
             cause += &format!(", and for {reasons}", reasons = count_of(more, "more reasons"));

@@ -104,7 +104,7 @@ pub async fn check_refill(
 
 /// Outboxes with equal doubts share a line, such as "`a.outbox` and 99 more".
 fn group_outboxes_by_doubts(past: PipelinePast<'_>, outlook: &RefillOutlook) -> Vec<(String, Vec<Diagnosis>)> {
-    const MOST_NAMED: usize = 5;
+    const MAX_NAMED: usize = 5;
     let pipeline = past.pipeline;
     let of_file = [
         doubts_about_pipeline(pipeline),
@@ -129,7 +129,7 @@ fn group_outboxes_by_doubts(past: PipelinePast<'_>, outlook: &RefillOutlook) -> 
         if has_several && doubts.is_empty() {
             doubts.push(Diagnosis::from_message("another outbox can halt the pipeline"));
         }
-        let more = names.split_off(names.len().min(MOST_NAMED)).len();
+        let more = names.split_off(names.len().min(MAX_NAMED)).len();
         let more = if more > 0 {
             format!(" and {more} more")
         } else {

@@ -9,14 +9,14 @@ use super::reader::EventReader;
 use crate::byte_reader::uint_le;
 
 /// The maximum number of bytes after the first byte of a variable-length integer. They then hold the whole value.
-const MOST_FOLLOWING: u32 = 8;
+const MAX_FOLLOWING: u32 = 8;
 
 /// Reads an unsigned variable-length integer of 1 to 9 bytes.
 pub(super) fn read_unsigned_varint(reader: &mut EventReader<'_>, field: &'static str) -> Result<u64, BinlogError> {
     let first = reader.read_u8(field)?;
     let following = first.trailing_ones();
     let behind = uint_le(reader.read_slice(field, u64::from(following))?);
-    if following == MOST_FOLLOWING {
+    if following == MAX_FOLLOWING {
         return Ok(behind);
     }
     // At most seven bytes follow the first one here, so the shift loses no bits.
@@ -56,7 +56,7 @@ mod tests {
     fn write(value: u64) -> Vec<u8> {
         let bits = u64::BITS - value.leading_zeros();
         let len = bits.div_ceil(7).max(1);
-        if len > MOST_FOLLOWING {
+        if len > MAX_FOLLOWING {
             return [&[0xFF], value.to_le_bytes().as_slice()].concat();
         }
         let all = value << len | ((1 << (len - 1)) - 1);

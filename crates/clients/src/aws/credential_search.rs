@@ -17,9 +17,9 @@ use crate::http as http_client;
 use crate::http::HttpClientError;
 
 /// Temporary credentials are renewed this long before their end, or when half of their life is over.
-const AHEAD: Duration = Duration::from_secs(600);
+const RENEWAL_MARGIN: Duration = Duration::from_secs(600);
 /// Keys without an end are read again after this time, because their file may have changed.
-const REREAD: Duration = Duration::from_secs(300);
+const REREAD_INTERVAL: Duration = Duration::from_secs(300);
 
 #[derive(Debug)]
 pub(super) struct CredentialSearch {
@@ -107,7 +107,7 @@ impl CredentialSearch {
                 )));
             }
         };
-        let keep = time_until_expiry(&credential).map_or(REREAD, |life| life - AHEAD.min(life / 2));
+        let keep = time_until_expiry(&credential).map_or(REREAD_INTERVAL, |life| life - RENEWAL_MARGIN.min(life / 2));
         self.identity
             .memory
             .with_private_cache(|LastCredentials(last)| *last = Some((credential.clone(), SystemTime::now() + keep)));

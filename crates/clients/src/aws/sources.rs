@@ -15,9 +15,9 @@ use tailpost_core::report::error_text::{error_chain, one_line_excerpt};
 use tokio::time::timeout;
 
 /// Shorter than a delivery attempt, so that the last credentials can still serve that attempt.
-const PATIENCE: Duration = Duration::from_secs(15);
+const FETCH_TIMEOUT: Duration = Duration::from_secs(15);
 /// The most roles between a profile and its first credentials.
-const MOST_ROLES: usize = 8;
+const MAX_ROLES: usize = 8;
 const CONTAINER: [&str; 2] = [
     "AWS_CONTAINER_CREDENTIALS_RELATIVE_URI",
     "AWS_CONTAINER_CREDENTIALS_FULL_URI",
@@ -73,8 +73,8 @@ impl CredentialSources<'_> {
         source: &str,
         provider: impl ProvideCredential<Credential = Credential>,
     ) -> Result<Credential, String> {
-        let found = timeout(PATIENCE, Box::pin(provider.provide_credential(self.context))).await;
-        let found = found.map_err(|_| format!("{source} gave none within {PATIENCE:?}"))?;
+        let found = timeout(FETCH_TIMEOUT, Box::pin(provider.provide_credential(self.context))).await;
+        let found = found.map_err(|_| format!("{source} gave none within {FETCH_TIMEOUT:?}"))?;
         let found = found.map_err(|error| format!("{source}: {}", one_line_excerpt(error_chain(&error).as_bytes())))?;
         found
             .filter(|found| !found.access_key_id.is_empty() && !found.secret_access_key.is_empty())
@@ -137,7 +137,7 @@ impl CredentialSources<'_> {
             roles.push(profile.clone());
             profile = match (profile.get("credential_source"), profile.get("source_profile")) {
                 (Some(source), None) => break self.fetch_from_credential_source(source).await?,
-                (None, Some(source)) if roles.len() < MOST_ROLES => SharedConfig::new()
+                (None, Some(source)) if roles.len() < MAX_ROLES => SharedConfig::new()
                     .with_profile(source)
                     .load(self.context)
                     .await

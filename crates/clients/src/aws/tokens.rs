@@ -18,7 +18,7 @@ use crate::http::RESERVED;
 
 /// The longest life that both services allow, in seconds.
 const LIFE: i64 = 900;
-const CONNECT: Duration = Duration::from_secs(10);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The password for a user of an RDS or Aurora server.
 pub(crate) async fn create_rds_token(
@@ -47,7 +47,7 @@ struct UrlSigner {
 
 impl UrlSigner {
     async fn new(identity: &AwsIdentity) -> Result<Self, DeliveryError> {
-        let search = Box::pin(CredentialSearch::new(identity, TlsSettings::SYSTEM, CONNECT)).await?;
+        let search = Box::pin(CredentialSearch::new(identity, TlsSettings::SYSTEM, CONNECT_TIMEOUT)).await?;
         Ok(Self {
             credential: search.resolve_credential().await?,
             region: search.region,

@@ -19,7 +19,7 @@ use crate::tls;
 use crate::tls::TlsSetupError;
 
 /// The longest wait that a server can ask for with `Retry-After`. A longer wait is cut to this limit.
-const LONGEST_RETRY_AFTER: Duration = Duration::from_secs(60 * 60);
+const MAX_RETRY_AFTER: Duration = Duration::from_secs(60 * 60);
 
 /// Why an HTTP client could not be set up.
 #[derive(Debug, thiserror::Error)]
@@ -94,5 +94,5 @@ pub fn parse_retry_after(headers: &HeaderMap, now: SystemTime) -> Option<Duratio
             date.duration_since(now).unwrap_or_default()
         }
     };
-    Some(wait.min(LONGEST_RETRY_AFTER))
+    Some(wait.min(MAX_RETRY_AFTER))
 }

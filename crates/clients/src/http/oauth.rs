@@ -16,10 +16,10 @@ use tailpost_core::report::error_text::{error_chain, one_line_excerpt};
 use crate::http as http_client;
 use crate::http::RESERVED;
 
-const REQUEST: Duration = Duration::from_secs(10);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// The life of a token whose provider does not name one.
 const USUAL_LIFE: Duration = Duration::from_secs(300);
-const LONGEST_LIFE: Duration = Duration::from_secs(365 * 24 * 60 * 60);
+const MAX_LIFE: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 
 /// Returns a token, and how long it is valid.
 ///
@@ -67,7 +67,10 @@ async fn request_token(client: &OauthClient, is_url_encoded: bool) -> Result<(St
     let [id, secret] = client_id_and_secret(client, is_url_encoded);
     let unusable = |error: http_client::HttpClientError| DeliveryError::refused(error_chain(&error));
     let http = http_client::client_builder_with_tls(&client.tls).map_err(unusable)?;
-    let http = http.timeout(REQUEST).build().map_err(|error| unusable(error.into()))?;
+    let http = http
+        .timeout(REQUEST_TIMEOUT)
+        .build()
+        .map_err(|error| unusable(error.into()))?;
     let own = [
         ("grant_type", Some("client_credentials")),
         ("scope", client.scope.as_deref()),
@@ -107,7 +110,7 @@ fn parse_token_response(url: &str, status: StatusCode, body: &[u8]) -> Result<(S
         let life = life.as_u64().or_else(|| life.as_str()?.parse().ok());
         let lives = life.filter(|life| *life > 0).into_iter().chain(jwt_seconds_left(token));
         let life = lives.min().map_or(USUAL_LIFE, Duration::from_secs);
-        return Ok((token.to_owned(), life.min(LONGEST_LIFE)));
+        return Ok((token.to_owned(), life.min(MAX_LIFE)));
     }
     let words = ["error", "error_description"].map(|name| answer[name].as_str());
     let words = words.into_iter().flatten().collect::<Vec<_>>().join(": ");

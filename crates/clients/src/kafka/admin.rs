@@ -22,14 +22,14 @@ use tokio::time::{Instant, sleep_until};
 use super::bootstrap_state::BootstrapState;
 use super::connection::client_config;
 use super::login::TokenRenewingClient;
-use super::metadata::{REQUEST, contains_topic, first_broker_id, unavailable_error};
+use super::metadata::{REQUEST_TIMEOUT, contains_topic, first_broker_id, unavailable_error};
 use super::provider::KafkaProvider;
 use super::wait_reason::KafkaLookupError;
 use super::wanted_security::WantedSecurity;
 use crate::kafka::brokers::BootstrapBrokers;
 
 /// How long the admin client is kept after its last use. Topic lookups tend to come in bursts.
-const KEPT: Duration = Duration::from_secs(10);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The cached admin clients of all sinks.
 #[derive(Default)]
@@ -71,7 +71,7 @@ impl KafkaAdmin {
     /// # Errors
     /// When no broker answers.
     pub fn fetch_metadata(&self, topic: Option<&str>) -> Result<Metadata, KafkaLookupError> {
-        let answer = self.asking.fetch_metadata(self.client.inner(), topic, REQUEST);
+        let answer = self.asking.fetch_metadata(self.client.inner(), topic, REQUEST_TIMEOUT);
         answer.map_err(|_| {
             WantedSecurity::look(&self.config);
             KafkaLookupError::no_answer(self.brokers())
@@ -99,8 +99,8 @@ impl KafkaAdmin {
             list.add_partition_offset(topic, *partition, Offset::Offset(*offset))?;
         }
         let options = AdminOptions::new()
-            .request_timeout(Some(REQUEST))
-            .operation_timeout(Some(REQUEST));
+            .request_timeout(Some(REQUEST_TIMEOUT))
+            .operation_timeout(Some(REQUEST_TIMEOUT));
         let deleted = self.client.delete_records(&list, &options).await?;
         deleted.elements().iter().try_for_each(|element| element.error())
     }
@@ -142,7 +142,7 @@ impl LazyKafkaAdmin {
     /// # Errors
     /// `Unavailable` if the client cannot be created, for example for lack of memory or threads.
     pub fn reuse_or_create_client(&self) -> Result<Arc<KafkaAdmin>, DeliveryError> {
-        let until = Instant::now() + KEPT;
+        let until = Instant::now() + IDLE_TIMEOUT;
         let mut kept = self.kept.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(kept) = kept
             .as_mut()

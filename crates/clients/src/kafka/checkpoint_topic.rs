@@ -25,7 +25,7 @@ const SETTINGS: [(&str, &str); 4] = [
 ];
 /// How often to look for a topic that was just created. The brokers need a moment to learn of it.
 const TRIES: u32 = 25;
-const WAIT: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Makes sure that the checkpoint topic exists and is compacted. This call blocks.
 ///
@@ -37,7 +37,7 @@ pub fn ensure_checkpoint_topic(admin: &KafkaAdmin, topic: &CheckpointTopic) -> R
     for _ in 0..TRIES {
         match fetch_settings_if_exists(admin, name)? {
             Some(settings) => return Ok(require_unlimited_retention(name, &settings).map_err(refused_error)?),
-            None if created => std::thread::sleep(WAIT),
+            None if created => std::thread::sleep(POLL_INTERVAL),
             None if topic.create => {
                 create_checkpoint_topic(admin, topic, TopicCreationMode::Real)?;
                 created = true;

@@ -14,7 +14,7 @@ use rdkafka::metadata::Metadata;
 use super::brokers::BootstrapBrokers;
 use super::native::token::LivingClients;
 
-const LOOK: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The clusters by their configured addresses.
 #[derive(Default)]
@@ -65,7 +65,7 @@ fn keep_restoring_brokers(known: &Weak<KnownBrokers>, configured: &str) {
     while let Some(known) = known.upgrade() {
         let lost = known.clients.list_without_brokers();
         // The configured addresses get the first try, because they may lead to other brokers now.
-        thread::sleep(LOOK);
+        thread::sleep(POLL_INTERVAL);
         let advertised = known.lock_advertised().clone();
         known
             .clients

@@ -11,7 +11,7 @@ use tailpost_core::delivery::{DeliveryError, DeliveryErrorKind};
 use crate::kafka::brokers::BootstrapBrokers;
 use crate::kafka::native::describe::{PendingAdminRequest, request_topic_partitions};
 
-pub const REQUEST: Duration = Duration::from_secs(10);
+pub const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The partitions of a topic.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -54,11 +54,11 @@ impl BrokerQuestion {
 /// librdkafka closes the connection to the configured address as soon as it knows the brokers. A call that meets that
 /// moment waits 0.5 to 0.7 s before it tries again, which would delay a take-over. A failure shows in the next call.
 pub fn repeat_until_advertised_broker_answers(mut ask: impl FnMut(Duration) -> KafkaResult<Metadata>) {
-    const MOST_REQUESTS: usize = 3;
-    const ANSWER: Duration = Duration::from_secs(2);
-    for _ in 0..MOST_REQUESTS {
+    const MAX_REQUESTS: usize = 3;
+    const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
+    for _ in 0..MAX_REQUESTS {
         // The configured address has the broker id -1.
-        if !ask(ANSWER).is_ok_and(|metadata| metadata.orig_broker_id() < 0) {
+        if !ask(PROBE_TIMEOUT).is_ok_and(|metadata| metadata.orig_broker_id() < 0) {
             break;
         }
     }
@@ -71,8 +71,8 @@ pub fn retry_until_leader_answers<T>(
     ask: impl Fn() -> KafkaResult<T>,
 ) -> KafkaResult<T> {
     use RDKafkaErrorCode as Code;
-    const PAUSE: Duration = Duration::from_millis(100);
-    let deadline = Instant::now() + REQUEST;
+    const RETRY_DELAY: Duration = Duration::from_millis(100);
+    let deadline = Instant::now() + REQUEST_TIMEOUT;
     loop {
         let answer = ask();
         let lacks_leader = matches!(
@@ -88,8 +88,8 @@ pub fn retry_until_leader_answers<T>(
         if !lacks_leader || Instant::now() >= deadline {
             return answer;
         }
-        std::thread::sleep(PAUSE);
-        client.fetch_metadata(Some(topic), REQUEST)?;
+        std::thread::sleep(RETRY_DELAY);
+        client.fetch_metadata(Some(topic), REQUEST_TIMEOUT)?;
     }
 }
 
@@ -99,7 +99,9 @@ pub fn fetch_start_and_end_offsets(
     topic: &str,
     partition: i32,
 ) -> KafkaResult<(i64, i64)> {
-    retry_until_leader_answers(client, topic, || client.fetch_watermarks(topic, partition, REQUEST))
+    retry_until_leader_answers(client, topic, || {
+        client.fetch_watermarks(topic, partition, REQUEST_TIMEOUT)
+    })
 }
 
 /// The id of the first broker. Any broker can be asked for any topic's settings.
@@ -146,7 +148,7 @@ mod tests {
             .set("bootstrap.servers", cluster.bootstrap_servers())
             .create()
             .unwrap();
-        assert!(consumer.fetch_watermarks("t", 0, REQUEST).is_err());
+        assert!(consumer.fetch_watermarks("t", 0, REQUEST_TIMEOUT).is_err());
         assert_eq!(fetch_start_and_end_offsets(consumer.client(), "t", 0), Ok((0, 0)));
     }
 }

@@ -13,9 +13,9 @@ use rdkafka::producer::{Producer, ProducerContext};
 pub use super::native::calls::{commit_transaction, flush};
 
 /// Timeout of a single call. Between calls, the caller checks whether it should give up.
-pub(crate) const SLICE: Duration = Duration::from_secs(1);
+pub(crate) const CALL_TIMEOUT: Duration = Duration::from_secs(1);
 /// Pause before repeating a call that returned at once.
-const PAUSE: Duration = Duration::from_millis(50);
+const RETRY_DELAY: Duration = Duration::from_millis(50);
 
 /// The error of a failed transaction call.
 #[derive(Debug, Clone, thiserror::Error)]
@@ -118,7 +118,7 @@ pub fn retry_until_outcome_known(
     let begun = Instant::now();
     loop {
         let called = Instant::now();
-        let error = match call(SLICE) {
+        let error = match call(CALL_TIMEOUT) {
             Err(error) if error.kind == TransactionErrorKind::Unfinished => error,
             known => return known,
         };
@@ -127,8 +127,8 @@ pub fn retry_until_outcome_known(
             return Err(error);
         }
         unfinished(&error, waited);
-        if called.elapsed() < PAUSE {
-            sleep(PAUSE);
+        if called.elapsed() < RETRY_DELAY {
+            sleep(RETRY_DELAY);
         }
     }
 }

@@ -17,8 +17,8 @@ use super::brokers::BootstrapBrokers;
 use super::connection::{ConnectionProblem, client_config, server_timeout_message};
 use crate::tls::install_crypto_provider;
 
-const PATIENCE: Duration = Duration::from_secs(2);
-const ATTEMPT: Duration = Duration::from_millis(100);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
+const ATTEMPT_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// The error text for brokers that want something that the client does not offer.
 #[derive(Clone)]
@@ -65,12 +65,12 @@ fn find_wanted_security(kafka: &KafkaConfig) -> Option<String> {
     // librdkafka logs at this level that a broker has closed the connection.
     settings.set_log_level(RDKafkaLogLevel::Info);
     let client: BaseProducer<_> = settings.create_with_context(watch).ok()?;
-    let (watch, deadline) = (client.context(), Instant::now() + PATIENCE);
+    let (watch, deadline) = (client.context(), Instant::now() + PROBE_TIMEOUT);
     while watch.problem.get().is_none() && Instant::now() < deadline {
-        if client.client().fetch_metadata(None, ATTEMPT).is_ok() {
+        if client.client().fetch_metadata(None, ATTEMPT_TIMEOUT).is_ok() {
             return None;
         }
-        client.poll(ATTEMPT);
+        client.poll(ATTEMPT_TIMEOUT);
     }
     if let Some(ConnectionProblem::Refused(text)) = watch.problem.get() {
         return Some(text.clone());
@@ -152,7 +152,7 @@ fn connect(address: &str, patience: Duration) -> Option<TcpStream> {
 fn answers_plain_greeting(address: &str) -> Option<()> {
     const REQUEST: &[u8] = b"\0\0\0\x0a\0\x12\0\0tail\0\0";
     // This is tried for each broker during an outage, so it must be quick.
-    let mut stream = connect(address, 5 * ATTEMPT)?;
+    let mut stream = connect(address, 5 * ATTEMPT_TIMEOUT)?;
     stream.write_all(REQUEST).ok()?;
     let mut start = [0; 8];
     stream.read_exact(&mut start).ok()?;
@@ -169,7 +169,7 @@ fn answers_tls_greeting(address: &str) -> Option<()> {
     let host = address.rsplit_once(':')?.0.trim_matches(['[', ']']);
     let name = ServerName::try_from(host.to_owned()).ok()?;
     let mut tls = ClientConnection::new(Arc::new(config.with_no_client_auth()), name).ok()?;
-    let mut stream = connect(address, PATIENCE)?;
+    let mut stream = connect(address, PROBE_TIMEOUT)?;
     tls.write_tls(&mut stream).ok()?;
     let mut record_start = [0; 2];
     stream.read_exact(&mut record_start).ok()?;

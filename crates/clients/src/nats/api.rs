@@ -11,7 +11,7 @@ use tailpost_core::delivery::DeliveryError;
 
 use super::NatsConnection;
 
-const PATIENCE: Duration = Duration::from_secs(5);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 const STREAM_NOT_FOUND: u32 = 10059;
 const MESSAGE_NOT_FOUND: u32 = 10037;
 
@@ -141,7 +141,9 @@ impl NatsConnection {
         field: &str,
     ) -> Result<(Option<T>, Value), DeliveryError> {
         let failed = |why: String| DeliveryError::unavailable(format!("JetStream does not answer {question}: {why}"));
-        let request = Request::new().payload(body.to_string().into()).timeout(Some(PATIENCE));
+        let request = Request::new()
+            .payload(body.to_string().into())
+            .timeout(Some(REQUEST_TIMEOUT));
         let answer = tokio::select! {
             biased; // nothing is begun on a failed connection
             error = self.wait_for_failure() => return Err(error),

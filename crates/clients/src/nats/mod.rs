@@ -31,9 +31,9 @@ use crate::known_servers::{known_addresses, set_announced_servers};
 /// How long a server is tried alone, before the next server is tried beside it.
 const HEAD_START: Duration = Duration::from_secs(1);
 /// The most servers of a cluster that are remembered.
-const MOST_ANNOUNCED: usize = 16;
+const MAX_ANNOUNCED: usize = 16;
 /// The largest `batch_size` times the largest `concurrency`.
-const MOST_QUEUED_REQUESTS: usize = 10_000_000;
+const MAX_QUEUED_REQUESTS: usize = 10_000_000;
 
 #[derive(Debug)]
 pub struct NatsConnection {
@@ -70,7 +70,7 @@ impl NatsConnection {
             .ignore_discovered_servers()
             // A request must enter the library's queue without waiting, to keep its place. The in-flight window is
             // the real bound.
-            .client_capacity(MOST_QUEUED_REQUESTS)
+            .client_capacity(MAX_QUEUED_REQUESTS)
             .max_reconnects(1);
         // A server may ask for TLS although the URL does not. The library then builds its own configuration.
         tls::install_crypto_provider();
@@ -139,7 +139,7 @@ fn store_announced_servers(config: &NatsConfig, server: &ServerInfo) {
                 .connect_urls
                 .iter()
                 .filter_map(address)
-                .take(MOST_ANNOUNCED)
+                .take(MAX_ANNOUNCED)
                 .collect(),
         );
     }

@@ -26,8 +26,8 @@ use super::{
 use crate::tls;
 use crate::transport::Transport;
 
-const LONGEST_LINE: u64 = 64 << 10;
-const KEEPALIVE: Duration = Duration::from_secs(60);
+const MAX_LINE: u64 = 64 << 10;
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(60);
 
 /// A cancelled or failed call makes the connection unusable.
 #[derive(Debug)]
@@ -58,7 +58,7 @@ impl CoreNatsPublisher {
 
     async fn connect_to(config: &NatsConfig, address: &HostPort, name: &str) -> Result<Self, DeliveryError> {
         let failed = |error: io::Error| unreachable_error(name, &error);
-        let socket = Transport::connect_tcp(&address.host, address.port, KEEPALIVE)
+        let socket = Transport::connect_tcp(&address.host, address.port, KEEPALIVE_INTERVAL)
             .await
             .map_err(failed)?;
         let mut publisher = Self {
@@ -161,7 +161,7 @@ impl CoreNatsPublisher {
 
     /// Cancel safe.
     async fn read_line(&mut self) -> io::Result<String> {
-        let room = LONGEST_LINE.saturating_sub(self.line.len() as u64);
+        let room = MAX_LINE.saturating_sub(self.line.len() as u64);
         (&mut self.socket).take(room).read_until(b'\n', &mut self.line).await?;
         if !self.line.ends_with(b"\n") {
             return Err(io::Error::other("the server closed the connection, or is not NATS"));

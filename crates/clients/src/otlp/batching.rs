@@ -7,7 +7,7 @@ use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 
 /// How long an item may wait for more items to fill a request.
-const DELAY: Duration = Duration::from_secs(1);
+const BATCH_DELAY: Duration = Duration::from_secs(1);
 
 /// Fills the empty `batch` with up to `most` items. Returns false once the queue is empty, and is closed or stopped.
 /// Cancel safe: each item is in the queue or in `batch`.
@@ -22,7 +22,7 @@ pub(super) async fn fill_batch_from_queue<T>(
         count = queue.recv_many(batch, most) => if count == 0 { return false },
         () = stop.cancelled() => return false,
     }
-    let until = Instant::now() + DELAY;
+    let until = Instant::now() + BATCH_DELAY;
     while batch.len() < most {
         let room = most - batch.len();
         tokio::select! {

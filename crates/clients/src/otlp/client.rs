@@ -18,7 +18,7 @@ use crate::http::read_body_up_to;
 use crate::{http, tls};
 
 /// Timeout for one export attempt. It equals the default of `OTEL_EXPORTER_OTLP_TIMEOUT`.
-const TIMEOUT: Duration = Duration::from_secs(10);
+const EXPORT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum number of response bytes to read. The body reports at most that some items were rejected.
 const MAX_ANSWER: usize = 64 * 1024;
 
@@ -44,7 +44,7 @@ impl CollectorClient {
         )?;
         let http = http::client_builder_without_tls()
             .tls_backend_preconfigured(Arc::unwrap_or_clone(tls))
-            .timeout(TIMEOUT);
+            .timeout(EXPORT_TIMEOUT);
         Ok(Self {
             http: http.build()?,
             unanswered: Arc::default(),

@@ -26,7 +26,7 @@ use super::batching::fill_batch_from_queue;
 use super::client::CollectorClient;
 use super::export::{build_instrumentation_scope, otel_resource_of_this_process};
 use super::log_record::LogResourceAndScope;
-use super::{FLUSH, OtlpError};
+use super::{FLUSH_TIMEOUT, OtlpError};
 use crate::backoff::Backoff;
 use crate::http::parse_retry_after;
 
@@ -35,7 +35,7 @@ const MAX_RECORDS: usize = 1024;
 /// How long one batch is retried. There is a limit because a proxy's error response may be specific to that batch.
 const GIVE_UP: Duration = Duration::from_secs(300);
 /// The longest `Retry-After` delay that is honoured. The queue is full by then.
-const LONGEST_WAIT: Duration = Duration::from_secs(60);
+const MAX_WAIT: Duration = Duration::from_secs(60);
 const RETRY: BackoffConfig = BackoffConfig {
     base_delay: Duration::from_millis(200),
     max_delay: Duration::from_secs(5),
@@ -166,12 +166,12 @@ impl LogExportTask {
     async fn run(mut self, stop: CancellationToken) {
         let too_late = async {
             stop.cancelled().await;
-            sleep(FLUSH).await;
+            sleep(FLUSH_TIMEOUT).await;
         };
         tokio::select! {
             biased; // a finished export wins over the timeout
             () = self.export_all(&stop) => {}
-            () = too_late => tracing::warn!("the OTLP collector did not accept the last dispatch records within {FLUSH:?} at shutdown"),
+            () = too_late => tracing::warn!("the OTLP collector did not accept the last dispatch records within {FLUSH_TIMEOUT:?} at shutdown"),
         }
         self.records.close();
         while let Ok(record) = self.records.try_recv() {
@@ -214,7 +214,7 @@ impl LogExportTask {
                 }
                 ExportVerdict::Later { why, after } => {
                     self.warn_of_export_failure(&why);
-                    let asked = after.unwrap_or_default().min(LONGEST_WAIT);
+                    let asked = after.unwrap_or_default().min(MAX_WAIT);
                     let next = Instant::now() + backoff.next_delay().max(asked);
                     if next > give_up {
                         report_dropped_records(&self.batch, &why);

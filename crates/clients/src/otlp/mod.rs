@@ -39,7 +39,7 @@ use tokio_util::sync::CancellationToken;
 /// Capacity of the span export queue: a few seconds' worth of spans, or a few MB.
 const QUEUE: usize = 8192;
 /// How long a shutdown waits for the remaining exports.
-const FLUSH: Duration = Duration::from_secs(5);
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Why the OTLP export cannot be started.
 #[derive(Debug, thiserror::Error)]
@@ -171,9 +171,9 @@ impl TraceExporter {
     /// Exports the queued spans, for at most five seconds.
     pub async fn close(mut self) {
         self.stop.cancel();
-        if timeout(FLUSH, &mut self.task).await.is_err() {
+        if timeout(FLUSH_TIMEOUT, &mut self.task).await.is_err() {
             self.task.abort();
-            tracing::warn!("the OTLP collector did not accept the last spans within {FLUSH:?} at shutdown");
+            tracing::warn!("the OTLP collector did not accept the last spans within {FLUSH_TIMEOUT:?} at shutdown");
         }
     }
 }

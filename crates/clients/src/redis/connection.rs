@@ -21,7 +21,7 @@ use super::socket::RedisSocket;
 use super::wire::{PackedCommands, PackedReply};
 
 /// How long the server waits for its replicas or its disk.
-const WAIT: Duration = Duration::from_secs(10);
+const DURABILITY_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a write waits for replicas that `wait_for_replicas` does not demand.
 const CATCHING_UP_MS: u64 = 2000;
 const MULTI: &[u8] = b"*1\r\n$5\r\nMULTI\r\n";
@@ -283,7 +283,7 @@ impl RedisConnection {
     }
 
     async fn wait_for_replicas_and_fsync(&mut self, wait: RedisDurability) -> Result<(), RedisFailure> {
-        let (wanted, millis) = (i64::from(wait.replicas), WAIT.as_secs() * 1000);
+        let (wanted, millis) = (i64::from(wait.replicas), DURABILITY_TIMEOUT.as_secs() * 1000);
         let answer = match (wait.fsync, wanted) {
             (false, 0) => return Ok(()),
             (false, _) => self.run_command(redis::cmd("WAIT").arg(wanted).arg(millis)).await,
@@ -314,7 +314,7 @@ impl RedisConnection {
             _ => format!("Redis {address} does not say how many replicas have the last write"),
         };
         let error = DeliveryError::unavailable(format!(
-            "{text} after {WAIT:?}, expected {replicas}. Remedy: start the replicas, check their disks, or \
+            "{text} after {DURABILITY_TIMEOUT:?}, expected {replicas}. Remedy: start the replicas, check their disks, or \
              lower `wait_for_replicas`",
             replicas = count_of(wanted, "replicas")
         ));

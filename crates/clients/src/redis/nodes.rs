@@ -21,7 +21,7 @@ type SlotRanges = Vec<RangeInclusive<u16>>;
 
 const SLOTS: u16 = 16_384;
 /// The most nodes of a cluster that are asked beside the configured ones.
-const MOST_LEARNT: usize = 6;
+const MAX_LEARNT: usize = 6;
 
 /// The slot of a key in a Redis Cluster.
 pub fn hash_slot(key: &str) -> u16 {
@@ -142,7 +142,7 @@ impl RedisNodes {
         let nodes: std::collections::HashSet<&HostPort> = nodes.collect();
         let mut nodes: Vec<HostPort> = nodes.into_iter().cloned().collect();
         nodes.shuffle(&mut rand::rng());
-        nodes.truncate(MOST_LEARNT);
+        nodes.truncate(MAX_LEARNT);
         set_announced_servers(&self.config.servers, nodes);
     }
 }

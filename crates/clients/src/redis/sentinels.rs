@@ -23,12 +23,12 @@ use super::unreplicated_writes::{
 use crate::known_servers::{known_addresses, set_announced_servers};
 use crate::tls;
 
-const PATIENCE: Duration = Duration::from_secs(2);
+const QUERY_TIMEOUT: Duration = Duration::from_secs(2);
 /// A sentinel that did not answer in time is left out for this long, so that it does not slow each write.
-const REST: Duration = Duration::from_secs(30);
+const BACKOFF_TIME: Duration = Duration::from_secs(30);
 /// Within this time, all sentinels learn of a promotion. They tell each other every two seconds.
-const SPREADING: Duration = Duration::from_secs(5);
-const MOST_SENTINELS: usize = 16;
+const PROPAGATION_TIME: Duration = Duration::from_secs(5);
+const MAX_SENTINELS: usize = 16;
 /// The steps of a fail-over in which a replica may be promoted, while the sentinel still names the old primary.
 const PROMOTING: [&str; 3] = ["select_slave", "send_slaveof_noone", "wait_promotion"];
 
@@ -91,7 +91,7 @@ impl Sentinels {
         let sure_at = {
             let (known, sure_at) = &mut *self.replicas.lock().unwrap_or_else(PoisonError::into_inner);
             if count < std::mem::replace(known, count) {
-                *sure_at = Instant::now() + SPREADING;
+                *sure_at = Instant::now() + PROPAGATION_TIME;
             }
             *sure_at
         };
@@ -222,12 +222,12 @@ impl Sentinels {
         if self.with_sentinel_link(address, |link| link.rests_until > Some(Instant::now())) {
             return None;
         }
-        let view = timeout(PATIENCE, self.query_sentinel(address, copies)).await;
+        let view = timeout(QUERY_TIMEOUT, self.query_sentinel(address, copies)).await;
         if view.is_err() {
             self.with_sentinel_link(address, |link| {
                 *link = SentinelLink {
                     idle: Vec::new(),
-                    rests_until: Some(Instant::now() + REST),
+                    rests_until: Some(Instant::now() + BACKOFF_TIME),
                 }
             });
         }
@@ -280,7 +280,7 @@ impl Sentinels {
             username: self.settings.username.as_deref(),
             password: self.settings.password.as_ref(),
             database: "",
-            timeout: 2 * PATIENCE,
+            timeout: 2 * QUERY_TIMEOUT,
         };
         let mut connection = RedisConnection::connect(address, login).await.ok()?;
         let others = self.run_sentinel_list_command(&mut connection, "SENTINELS").await?;
@@ -295,7 +295,7 @@ impl Sentinels {
         });
         set_announced_servers(
             &self.servers,
-            living.take(MOST_SENTINELS).chain([address.clone()]).collect(),
+            living.take(MAX_SENTINELS).chain([address.clone()]).collect(),
         );
         Some(connection)
     }

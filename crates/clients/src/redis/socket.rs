@@ -18,7 +18,7 @@ use tokio_rustls::TlsConnector;
 use super::wire::{PackedReply, ReplyBuffer};
 
 /// Keeps an idle connection alive in routers and load balancers.
-const KEEPALIVE: Duration = Duration::from_secs(60);
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(60);
 const READ_BYTES: usize = 16 << 10;
 
 trait RedisTransport: AsyncRead + AsyncWrite + Debug + Unpin + Send + Sync {}
@@ -39,7 +39,7 @@ impl RedisSocket {
     pub(super) async fn connect(address: &HostPort, tls: Option<&Arc<ClientConfig>>) -> io::Result<Self> {
         let stream = TcpStream::connect((address.host.as_str(), address.port)).await?;
         stream.set_nodelay(true)?;
-        SockRef::from(&stream).set_tcp_keepalive(&TcpKeepalive::new().with_time(KEEPALIVE))?;
+        SockRef::from(&stream).set_tcp_keepalive(&TcpKeepalive::new().with_time(KEEPALIVE_INTERVAL))?;
         let Some(tls) = tls else {
             return Ok(Self::from_stream(stream));
         };

@@ -8,9 +8,9 @@ use bytes::{Bytes, BytesMut};
 use redis::{Pipeline, Value};
 
 /// The size limit for one answer. It is above the largest text that Redis accepts by default.
-const LONGEST_ANSWER: usize = 1 << 30;
+const MAX_ANSWER: usize = 1 << 30;
 /// The size limit for the first line of a value, which is a status, an error or a number.
-const LONGEST_LINE: usize = 64 << 10;
+const MAX_LINE: usize = 64 << 10;
 
 /// Commands in the form in which they are sent.
 #[derive(Debug, Default)]
@@ -85,7 +85,7 @@ impl PackedCommands {
 pub(super) enum ReplyParseError {
     #[error("the answer is not in the protocol of Redis")]
     Malformed,
-    #[error("the answer has more than {LONGEST_ANSWER} bytes")]
+    #[error("the answer has more than {MAX_ANSWER} bytes")]
     TooLong,
 }
 
@@ -139,7 +139,7 @@ impl ReplyBuffer {
                 _ => (0, 0),
             };
             let end = self.scanned + 1 + line_bytes + text_bytes;
-            if end > LONGEST_ANSWER {
+            if end > MAX_ANSWER {
                 return Err(ReplyParseError::TooLong);
             }
             if end > self.bytes.len() {
@@ -160,13 +160,13 @@ impl ReplyBuffer {
 
 /// Returns the first line, and its length including the line end; `None` if the line is not complete.
 fn first_line_and_length(bytes: &[u8]) -> Result<Option<(&[u8], usize)>, ReplyParseError> {
-    let searched = bytes.get(..LONGEST_LINE).unwrap_or(bytes);
+    let searched = bytes.get(..MAX_LINE).unwrap_or(bytes);
     match searched.iter().position(|byte| *byte == b'\n') {
         Some(end) => {
             let line = bytes.get(..end).and_then(|line| line.strip_suffix(b"\r"));
             Ok(Some((line.ok_or(ReplyParseError::Malformed)?, end + 1)))
         }
-        None if searched.len() == LONGEST_LINE => Err(ReplyParseError::Malformed),
+        None if searched.len() == MAX_LINE => Err(ReplyParseError::Malformed),
         None => Ok(None),
     }
 }
@@ -177,7 +177,7 @@ fn parse_length(line: &[u8]) -> Result<Option<usize>, ReplyParseError> {
         return Ok(None);
     }
     match str::from_utf8(line).ok().and_then(|digits| digits.parse().ok()) {
-        Some(length @ ..=LONGEST_ANSWER) => Ok(Some(length)),
+        Some(length @ ..=MAX_ANSWER) => Ok(Some(length)),
         Some(_) => Err(ReplyParseError::TooLong),
         None => Err(ReplyParseError::Malformed),
     }
@@ -259,7 +259,7 @@ mod tests {
 
     #[test]
     fn malformed_and_oversized_replies_are_errors() {
-        let endless_line = [b"+", &[b'a'; LONGEST_LINE][..]].concat();
+        let endless_line = [b"+", &[b'a'; MAX_LINE][..]].concat();
         for (bytes, expected) in [
             (&b"HTTP/1.1 400"[..], ReplyParseError::Malformed),
             (b"+OK\n", ReplyParseError::Malformed),

@@ -10,7 +10,7 @@ use tokio::time::Instant;
 
 use super::{RegistryAndFormat, RegistryAnswer, SchemaPurpose, SchemaQuery, SchemaRequest, SchemaSelector};
 
-pub(super) const MOST_ANSWERS: usize = 2000;
+pub(super) const MAX_ANSWERS: usize = 2000;
 
 /// The answers of one registry. They belong to its settings, so all sinks and all sessions of a pipeline share them.
 #[derive(Debug, Clone)]
@@ -25,7 +25,7 @@ pub(super) struct CachedRegistryAnswer {
 
 impl Default for RegistryAnswerCache {
     fn default() -> Self {
-        Self(Arc::new(Mutex::new(LruCache::new(MOST_ANSWERS))))
+        Self(Arc::new(Mutex::new(LruCache::new(MAX_ANSWERS))))
     }
 }
 

@@ -20,7 +20,7 @@ use super::{RegistryError, token};
 use crate::http;
 use crate::http::read_body_up_to;
 
-const CONNECTING: Duration = Duration::from_secs(3);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The HTTP client for one schema registry. Cheap to clone.
 #[derive(Debug, Clone)]
@@ -83,7 +83,7 @@ impl RegistryClient {
         let builder = http::client_builder_with_tls(&config.tls).map_err(|error| set_up(error_chain(&error)))?;
         let http = builder
             .timeout(config.timing.timeout)
-            .connect_timeout(CONNECTING)
+            .connect_timeout(CONNECT_TIMEOUT)
             .build()
             .map_err(|error| set_up(error_chain(&error)))?;
         Ok(Self {

@@ -12,7 +12,7 @@ use tailpost_core::receipt::SchemaStamp;
 use tailpost_core::report::error_text::one_line_excerpt;
 use tailpost_core::status::PipelineStatus;
 
-use super::cache::MOST_ANSWERS;
+use super::cache::MAX_ANSWERS;
 use super::client::RegistryRequestKind;
 use super::fetch::version_or_latest;
 use super::id_changes::report_id_changes;
@@ -49,7 +49,7 @@ impl SchemaIdConfirmer {
         Self {
             encodings: encodings.collect(),
             is_registered: HashMap::new(),
-            logged_losses: LruCache::new(MOST_ANSWERS),
+            logged_losses: LruCache::new(MAX_ANSWERS),
         }
     }
 

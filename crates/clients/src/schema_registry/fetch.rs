@@ -11,7 +11,7 @@ use tokio::time::Instant;
 
 use super::client::{RegistryClient, RegistryRequestKind};
 use super::resolve::{
-    MOST_REFERENCED, SchemaName, SchemasByVersion, StoredSchema, SubjectVersion, schema_type_name,
+    MAX_REFERENCED, SchemaName, SchemasByVersion, StoredSchema, SubjectVersion, schema_type_name,
     too_many_references_error,
 };
 use super::rules::SchemaRuleSet;
@@ -143,7 +143,7 @@ impl RegistryClient {
             }
         }
         let answer = match (found, &query.selector) {
-            _ if references.len() > MOST_REFERENCED => RegistryAnswer::Unusable(too_many_references_error().0),
+            _ if references.len() > MAX_REFERENCED => RegistryAnswer::Unusable(too_many_references_error().0),
             (Some(found), selector) => {
                 let subject = found.subject_with_context(&query.subject).to_owned();
                 let schema = match selector {
@@ -417,7 +417,7 @@ impl RegistryClient {
             if fetched.contains_key(&target) {
                 continue;
             }
-            if fetched.len() > MOST_REFERENCED {
+            if fetched.len() > MAX_REFERENCED {
                 break;
             }
             if let Some(found) = self.fetch_reference(&target).await? {

@@ -11,7 +11,7 @@ use super::resolve::{SchemaName, SchemasByVersion, StoredSchema, SubjectVersion}
 use super::{RegistryAnswer, SchemaPurpose, SchemaQuery, SchemaSelector};
 
 /// Each `/` of a subject is one more level of folders. The limit ends a loop of symbolic links.
-const MOST_LEVELS: usize = 10;
+const MAX_LEVELS: usize = 10;
 
 #[derive(Debug, Default)]
 pub struct RegistryFolder {
@@ -97,10 +97,10 @@ impl RegistryFolder {
 
 /// `subject` has the names of the folders below the top folder. Files with other names than `NUMBER.ENDING` are skipped.
 fn list_schema_files(folder: &Path, subject: &[&str]) -> Result<Vec<SchemaFile>, RegistryFolderError> {
-    if subject.len() > MOST_LEVELS {
+    if subject.len() > MAX_LEVELS {
         return Err(RegistryFolderError::new(
             folder,
-            format!("is more than {MOST_LEVELS} folders deep"),
+            format!("is more than {MAX_LEVELS} folders deep"),
         ));
     }
     let (entries, listed) = list_visible_entries(folder);

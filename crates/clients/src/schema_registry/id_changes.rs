@@ -12,7 +12,7 @@ use tailpost_core::report::error_text::one_line_excerpt;
 use tailpost_core::status::{PipelineStatus, TargetLoss};
 use tokio::time::Instant;
 
-use super::cache::MOST_ANSWERS;
+use super::cache::MAX_ANSWERS;
 use super::client::RegistryClient;
 use super::fetch::RegisteredVersion;
 use super::resolve::SchemasByVersion;
@@ -44,7 +44,7 @@ struct IdChange {
 impl Default for SchemaIdHistory {
     fn default() -> Self {
         Self {
-            confirmed: LruCache::new(MOST_ANSWERS),
+            confirmed: LruCache::new(MAX_ANSWERS),
             changes: VecDeque::new(),
         }
     }
@@ -61,7 +61,7 @@ impl SchemaIdHistory {
             return;
         }
         self.confirmed.remove(query);
-        if self.changes.len() == MOST_ANSWERS {
+        if self.changes.len() == MAX_ANSWERS {
             self.changes.pop_front();
         }
         let confirmed_at = Timestamp::now()

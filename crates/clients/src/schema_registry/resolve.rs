@@ -12,7 +12,7 @@ use tailpost_encoding::{
 use super::{FetchedSchema, MADE_UP_ID, RegistryAnswer, SchemaPurpose, UNKNOWN_VERSION};
 
 /// The maximum number of schemas that one schema may refer to, directly or indirectly.
-pub(super) const MOST_REFERENCED: usize = 100;
+pub(super) const MAX_REFERENCED: usize = 100;
 
 /// A schema as the registry returns it.
 #[derive(Debug, Clone, Deserialize)]
@@ -211,7 +211,7 @@ impl<'a> ReferenceLinker<'a> {
         if let Some(linked) = self.linked.get(target) {
             return Ok(linked.clone());
         }
-        if self.linked.len() == MOST_REFERENCED {
+        if self.linked.len() == MAX_REFERENCED {
             return Err(too_many_references_error());
         }
         self.linked.insert(target, None);
@@ -234,7 +234,7 @@ impl<'a> ReferenceLinker<'a> {
 }
 
 pub(super) fn too_many_references_error() -> UnusableSchema {
-    UnusableSchema(format!("refers to more than {MOST_REFERENCED} other schemas"))
+    UnusableSchema(format!("refers to more than {MAX_REFERENCED} other schemas"))
 }
 
 #[cfg(test)]

@@ -18,7 +18,7 @@ pub enum ExistingRows {
 }
 
 /// A hundred years.
-const LONGEST: Duration = Duration::from_secs(100 * 365 * DAY.as_secs());
+const MAX_AGE: Duration = Duration::from_secs(100 * 365 * DAY.as_secs());
 
 keys! {
     /// Publishes the rows that the selected tables have at the first start.
@@ -48,7 +48,7 @@ impl BackfillConfig {
 keys! {
     struct ReplayKeys {
         /// How far a second slot stays behind, so that `tailpost replay` finds the events in the log.
-        keep: Duration = duration(SECOND..=LONGEST).required(),
+        keep: Duration = duration(SECOND..=MAX_AGE).required(),
     }
 }
 
@@ -57,7 +57,7 @@ keys! {
     #[derive(Debug, Clone)]
     pub struct CleanupConfig from CleanupKeys {
         /// How long a delivered row stays, by its time column or else its commit.
-        after: Duration = duration(Duration::ZERO..=LONGEST).required(),
+        after: Duration = duration(Duration::ZERO..=MAX_AGE).required(),
         /// The column with a row's time.
         column: Option<String> = non_empty_text().optional()
             .with_documented_default("[the time column](../operate/cleanup.md#the-time-column)"),
@@ -150,11 +150,11 @@ pub(super) fn set_source_replay_retention(
         return Ok(());
     };
     match source {
-        SourceConfig::Postgres(postgres) if postgres.replay_slot_name().len() > PostgresSourceConfig::LONGEST_SLOT => {
+        SourceConfig::Postgres(postgres) if postgres.replay_slot_name().len() > PostgresSourceConfig::MAX_SLOT => {
             let message = format!(
                 "the second slot `{}` would have more than {} characters: choose a shorter `slot`",
                 postgres.replay_slot_name(),
-                PostgresSourceConfig::LONGEST_SLOT
+                PostgresSourceConfig::MAX_SLOT
             );
             Err(reader.refuse_value(at, message))
         }

@@ -16,7 +16,7 @@ use crate::key::{
     ConfigKey, ConfigValueParser, HOUR, Section, TypeTagVariant, constant_section, duration, file_path, keys, mapping,
 };
 
-const SHORTEST_TIME: Duration = Duration::from_millis(100);
+const MIN_TIME: Duration = Duration::from_millis(100);
 
 keys! {
     /// A schema registry with Confluent's API.
@@ -40,9 +40,9 @@ keys! {
     #[derive(Debug)]
     pub struct RegistryTiming from TimingKeys {
         /// How long one request may take.
-        timeout: Duration = duration(SHORTEST_TIME..=HOUR).with_default("10s"),
+        timeout: Duration = duration(MIN_TIME..=HOUR).with_default("10s"),
         /// How soon tailpost asks again for a `latest` version, a missing schema, or an encoding's schema.
-        refresh_interval: Duration = duration(SHORTEST_TIME..=HOUR).with_default("1m"),
+        refresh_interval: Duration = duration(MIN_TIME..=HOUR).with_default("1m"),
     }
 }
 

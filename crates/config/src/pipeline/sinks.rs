@@ -26,7 +26,7 @@ pub enum CommitPolicy {
 }
 
 /// Maximum number of sinks. Each sink needs its own producer or client, and a share of the memory.
-const MOST_SINKS: u8 = 16;
+const MAX_SINKS: u8 = 16;
 
 keys! {
     struct SinksKeys {
@@ -42,7 +42,7 @@ keys! {
         /// The checkpoint waits for every sink, for those without `required: false`, or for any `quorum` of them.
         mode: CommitPolicyMode = keyword_enum([("all", CommitPolicyMode::All), ("required", CommitPolicyMode::Required), ("quorum", CommitPolicyMode::Quorum(0))]).required(),
         /// The number of sinks, for `mode: quorum`.
-        quorum: Option<usize> = integer(1..=MOST_SINKS.into()).optional(),
+        quorum: Option<usize> = integer(1..=MAX_SINKS.into()).optional(),
     }
 }
 
@@ -87,7 +87,7 @@ pub(super) fn sinks_section() -> Section<ParsedSinks> {
 
 fn sink_list_parser() -> ConfigValueParser<Vec<ParsedSink>> {
     list("list of mappings", sink_parser())
-        .with_documented_length(1..=MOST_SINKS.into())
+        .with_documented_length(1..=MAX_SINKS.into())
         .with_missing_key_hint("a list of sinks")
         .wrap_read_function(|reader, field, sinks| {
             if let NodeValue::List(items) = &field.node.value {
@@ -109,12 +109,12 @@ fn check_sinks_and_choose_primary(
         .commit_policy
         .value
         .and_then(|mode| resolve_commit_policy(reader, mode, &sinks));
-    if !(1..=MOST_SINKS.into()).contains(&sinks.len()) {
+    if !(1..=MAX_SINKS.into()).contains(&sinks.len()) {
         let found = match sinks.len() {
             0 => "an empty list".to_owned(),
             many => format!("{many} sinks"),
         };
-        return Err(reader.report_unexpected_value(&at, format!("1 to {MOST_SINKS} sinks"), found));
+        return Err(reader.report_unexpected_value(&at, format!("1 to {MAX_SINKS} sinks"), found));
     }
     let waited_for = |sink: &ParsedSink| !matches!(policy, Ok(CommitPolicy::Required)) || sink.is_required();
     let commits = |sink: &ParsedSink| matches!(sink.facts.exactly_once, Ok(true));

@@ -126,12 +126,12 @@ fn locate_expect_lines_and_indent(lines: &[&str], test: Range<usize>) -> Option<
         lead.len() == indent && key == Some("expect")
     });
     let start = expect.map_or(first, |(number, _)| number);
-    let least_indent = indent + usize::from(expect.is_some());
+    let min_indent = indent + usize::from(expect.is_some());
     let mut end = start + 1;
     for (number, line) in lines.iter().enumerate().take(test.end).skip(start + 1) {
         match line.trim_start_matches(' ') {
             "" => {}
-            _ if indent_of(line) >= least_indent => end = number + 1,
+            _ if indent_of(line) >= min_indent => end = number + 1,
             rest if rest.starts_with('#') => {}
             _ => break,
         }

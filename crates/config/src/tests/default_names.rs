@@ -36,7 +36,7 @@ fn pipelines_with_similar_names_get_different_slots_that_fit_the_length_limit() 
     for name in ["a-b", "a_b", "a.b", "a", "a-replay", "a_replay", &long[0], &long[1]] {
         let source = source_of_pipeline_named(name);
         for slot in [source.replay_slot_name(), source.slot] {
-            assert!(slot.len() <= PostgresSourceConfig::LONGEST_SLOT, "{slot}");
+            assert!(slot.len() <= PostgresSourceConfig::MAX_SLOT, "{slot}");
             assert!(seen.insert(slot), "{name}");
         }
     }

@@ -11,7 +11,7 @@ use super::java_regex;
 
 /// Maximum number of patterns that one regular expression may expand to. An expression with more alternatives is not
 /// converted.
-const MOST: usize = 64;
+const MAX: usize = 64;
 /// Marker for an unescaped `.` in a regular expression, which later becomes either a literal dot or a `?` wildcard.
 const ANY: char = '\u{1}';
 /// Marker for `.*` in a regular expression, which matches any sequence of characters.
@@ -185,7 +185,7 @@ fn expand_alternatives(hir: &Hir) -> Option<Vec<String>> {
         }
         HirKind::Class(Class::Unicode(class)) => {
             let characters = class.iter().flat_map(|range| range.start()..=range.end());
-            characters.take(MOST + 1).map(String::from).collect()
+            characters.take(MAX + 1).map(String::from).collect()
         }
         HirKind::Class(Class::Bytes(_)) => return None,
         HirKind::Repetition(repetition) => {
@@ -209,7 +209,7 @@ fn expand_alternatives(hir: &Hir) -> Option<Vec<String>> {
             let mut texts = vec![String::new()];
             for part in parts {
                 let ends = expand_alternatives(part)?;
-                if texts.len() * ends.len() > MOST {
+                if texts.len() * ends.len() > MAX {
                     return None;
                 }
                 texts = texts
@@ -221,7 +221,7 @@ fn expand_alternatives(hir: &Hir) -> Option<Vec<String>> {
         }
         HirKind::Look(_) => return None,
     };
-    (texts.len() <= MOST).then_some(texts)
+    (texts.len() <= MAX).then_some(texts)
 }
 
 fn matches_any_character(hir: &Hir) -> bool {

@@ -56,13 +56,13 @@ pub struct OutboxHistory {
 
 impl FirstRun {
     /// A checkpoint must stay small.
-    const MOST_OUTBOXES: usize = 32;
+    const MAX_OUTBOXES: usize = 32;
     /// After this time without a row, an outbox gives its place to another one.
     const IDLE_US: i64 = 30 * 24 * 3600 * 1_000_000;
 
     /// Whether an outbox without a history may have had rows.
     pub fn has_reached_tracked_outbox_limit(&self) -> bool {
-        self.outboxes.len() >= Self::MOST_OUTBOXES
+        self.outboxes.len() >= Self::MAX_OUTBOXES
     }
 
     /// The history of an outbox that has a row at `now_us`; `None` if there is no room for it.
@@ -136,8 +136,8 @@ mod tests {
     fn when_the_list_of_tracked_outboxes_is_full_a_new_outbox_can_only_replace_an_idle_one() {
         let mut run = FirstRun::default();
         let placed = (0..100).filter(|number| run.find_or_add_outbox_history(&number.to_string(), 0).is_some());
-        assert_eq!(placed.count(), FirstRun::MOST_OUTBOXES);
+        assert_eq!(placed.count(), FirstRun::MAX_OUTBOXES);
         assert!(run.find_or_add_outbox_history("later", 2 * FirstRun::IDLE_US).is_some());
-        assert_eq!(run.outboxes.len(), FirstRun::MOST_OUTBOXES);
+        assert_eq!(run.outboxes.len(), FirstRun::MAX_OUTBOXES);
     }
 }

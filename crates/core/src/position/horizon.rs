@@ -16,7 +16,7 @@ pub struct HighestKeys(BTreeMap<Arc<str>, i64>);
 
 impl HighestKeys {
     /// A checkpoint must stay small.
-    const MOST: usize = 8;
+    const MAX: usize = 8;
 
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
@@ -32,7 +32,7 @@ impl HighestKeys {
     pub fn raise(&mut self, table: &Arc<str>, key: i64) {
         let highest = self.0.entry(Arc::clone(table)).or_insert(key);
         *highest = key.max(*highest);
-        if self.0.len() > Self::MOST {
+        if self.0.len() > Self::MAX {
             let lowest = self.0.values().min().copied();
             self.0.extract_if(.., |_, key| Some(*key) == lowest).next();
         }
@@ -82,7 +82,7 @@ pub struct Horizons {
 
 impl Horizons {
     /// A checkpoint must stay small.
-    const MOST: usize = 6;
+    const MAX: usize = 6;
 
     pub fn last_reached_at(&self, place: LogCoordinates) -> Option<&Horizon> {
         self.list.iter().rfind(|horizon| horizon.log_end <= place)
@@ -100,7 +100,7 @@ impl Horizons {
     pub fn add(&mut self, horizon: Horizon, place: LogCoordinates) {
         let reached = self.list.iter().take_while(|known| known.log_end <= place).count();
         self.list.drain(..reached.saturating_sub(2));
-        self.list.truncate(Self::MOST - 1);
+        self.list.truncate(Self::MAX - 1);
         self.list.push(horizon);
     }
 
@@ -153,7 +153,7 @@ mod tests {
     fn a_reader_that_lags_keeps_its_reached_horizon_and_the_newest_one() {
         let mut horizons = Horizons::default();
         (1..=100).for_each(|offset| horizons.add(horizon(offset), at(offset.min(50))));
-        assert_eq!(horizons.list.len(), Horizons::MOST);
+        assert_eq!(horizons.list.len(), Horizons::MAX);
         let reached = [48, 49, 50, 100].map(|offset| horizons.last_reached_at(at(offset)).cloned());
         assert_eq!(
             reached,

@@ -169,13 +169,13 @@ impl ReaderIdentity {
     pub fn note_skipped_renamed_outbox_row(self: &mut Arc<Self>, table: &str, commit_time_us: i64) {
         /// The time moves in steps, because each change writes the checkpoint's copy.
         const STEP_US: i64 = 10_000_000;
-        const MOST_TABLES: usize = 32;
+        const MAX_TABLES: usize = 32;
         if self.history.skipped_until_us.get(table) > Some(&commit_time_us) {
             return;
         }
         let skipped = &mut Arc::make_mut(self).history.skipped_until_us;
         skipped.insert(table.to_owned(), commit_time_us.saturating_add(STEP_US));
-        if skipped.len() > MOST_TABLES {
+        if skipped.len() > MAX_TABLES {
             let oldest = skipped.values().min().copied();
             skipped.extract_if(.., |_, until_us| Some(*until_us) == oldest).next();
         }

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use crate::scope::Scope;
 
 /// A checkpoint must stay small, also if two machines with different files take turns.
-const MOST_PERIODS: usize = 8;
+const MAX_PERIODS: usize = 8;
 
 /// The last selections of a pipeline, oldest first. Times are microseconds since 1970.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -27,7 +27,7 @@ impl SelectionHistory {
                 scope: scope.clone(),
             });
         }
-        Self(periods.split_off(periods.len().saturating_sub(MOST_PERIODS)))
+        Self(periods.split_off(periods.len().saturating_sub(MAX_PERIODS)))
     }
 
     /// The patterns that the pipeline had at some time after `since_us`, and has no longer.
@@ -47,7 +47,7 @@ impl SelectionHistory {
     pub fn first_selected_at_us(&self, selects: impl Fn(&Scope) -> bool, now_us: i64) -> Option<i64> {
         match self.0.iter().position(|period| selects(&period.scope)) {
             Some(at) => (at > 0).then(|| self.0[at].since_us),
-            None => (1..MOST_PERIODS).contains(&self.0.len()).then_some(now_us),
+            None => (1..MAX_PERIODS).contains(&self.0.len()).then_some(now_us),
         }
     }
 }
@@ -82,6 +82,6 @@ mod tests {
     #[test]
     fn the_history_of_selected_tables_stays_bounded_across_restarts_and_config_changes() {
         assert_eq!(history(&["a"; 20]).0.len(), 1);
-        assert_eq!(history(&["a", "b"].repeat(20)).0.len(), MOST_PERIODS);
+        assert_eq!(history(&["a", "b"].repeat(20)).0.len(), MAX_PERIODS);
     }
 }

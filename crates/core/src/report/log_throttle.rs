@@ -10,7 +10,7 @@ use tokio::time::Instant;
 pub struct LogThrottle(HashMap<String, (Instant, u64)>);
 
 impl LogThrottle {
-    const EVERY: Duration = Duration::from_secs(60);
+    const LOG_INTERVAL: Duration = Duration::from_secs(60);
 
     /// Returns the number of suppressed lines if a new line should be logged now, and `None` otherwise.
     pub fn suppressed_count_if_may_log(&mut self, subject: &str, now: Instant) -> Option<u64> {
@@ -18,7 +18,7 @@ impl LogThrottle {
             self.0.insert(subject.to_owned(), (now, 0));
             return Some(0);
         };
-        if now.duration_since(*last) < Self::EVERY {
+        if now.duration_since(*last) < Self::LOG_INTERVAL {
             *suppressed += 1;
             return None;
         }
@@ -42,7 +42,7 @@ impl LogLineQuota {
     pub fn suppressed_count_if_may_log(&mut self, now: Instant) -> Option<u64> {
         if self
             .minute_began
-            .is_none_or(|began| now.duration_since(began) >= LogThrottle::EVERY)
+            .is_none_or(|began| now.duration_since(began) >= LogThrottle::LOG_INTERVAL)
         {
             (self.minute_began, self.used) = (Some(now), 0);
         }
@@ -72,7 +72,10 @@ mod tests {
                 .count(),
             100
         );
-        assert_eq!(quota.suppressed_count_if_may_log(start + LogThrottle::EVERY), Some(30));
+        assert_eq!(
+            quota.suppressed_count_if_may_log(start + LogThrottle::LOG_INTERVAL),
+            Some(30)
+        );
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! Collects dead letters for the webhook notification. They are added once they are durable, and taken out all at once.
 //!
-//! Every dead letter is counted. The first [`MOST`] also get a notice with details, which never includes the payload.
+//! Every dead letter is counted. The first [`MAX`] also get a notice with details, which never includes the payload.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -12,7 +12,7 @@ use tokio::sync::Notify;
 use crate::dead_letter::{DeadLetter, DeadLetterReason};
 
 /// The maximum number of dead letters that a webhook notification describes in detail. The rest are only counted.
-pub const MOST: usize = 100;
+pub const MAX: usize = 100;
 
 /// The details of one dead letter in a webhook notification.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -31,7 +31,7 @@ pub struct DeadLetterNotice {
 /// The dead letters that have not been reported to the webhook yet.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct UnreportedDeadLetters {
-    /// The details of the first [`MOST`] unreported dead letters.
+    /// The details of the first [`MAX`] unreported dead letters.
     pub letters: Vec<DeadLetterNotice>,
     /// The number of unreported dead letters for each reason.
     pub reasons: BTreeMap<&'static str, u64>,
@@ -50,7 +50,7 @@ impl UnreportedDeadLetters {
         for (reason, count) in reasons {
             *self.reasons.entry(reason).or_default() += count;
         }
-        let room = MOST.saturating_sub(self.letters.len());
+        let room = MAX.saturating_sub(self.letters.len());
         self.letters.extend(letters.into_iter().take(room));
     }
 }
@@ -154,7 +154,7 @@ mod tests {
         add(&notices, 0..60);
         add(&notices, 60..150);
         let unreported = notices.take_unreported().unwrap();
-        assert_eq!((unreported.letters.len(), unreported.count()), (MOST, 150));
+        assert_eq!((unreported.letters.len(), unreported.count()), (MAX, 150));
         assert_eq!(unreported.letters.last(), Some(&notice(99)));
         assert_eq!(notices.take_unreported(), None);
     }

@@ -6,7 +6,7 @@ const MINUTE: Duration = Duration::from_secs(60);
 /// Number of complete time slots in the window, in addition to the slot that is being filled.
 const SLOTS: u32 = 12;
 /// Minimum period over which a rate is computed. A shorter period would give a misleading rate per second.
-const LEAST: Duration = Duration::from_secs(1);
+const MIN_PERIOD: Duration = Duration::from_secs(1);
 
 /// A sliding-window counter. It counts in time slots and forgets the oldest slots.
 #[derive(Debug)]
@@ -45,7 +45,7 @@ impl SlidingCounter {
         let age = now.saturating_duration_since(self.begun);
         let filled = age.as_nanos() % self.slot.as_nanos();
         let filled = Duration::from_nanos(u64::try_from(filled).unwrap_or(0));
-        let covered = age.min(self.slot * SLOTS + filled).max(LEAST);
+        let covered = age.min(self.slot * SLOTS + filled).max(MIN_PERIOD);
         self.count_in_window(now) as f64 / covered.as_secs_f64()
     }
 

@@ -8,9 +8,9 @@ use std::time::{Duration, Instant};
 use super::{NotReady, PipelinePart};
 
 /// A healthy source gives evidence within this time. An idle MongoDB is the slowest, with up to 20 seconds.
-const LONGEST_SILENCE: Duration = Duration::from_secs(30);
+const MAX_SILENCE: Duration = Duration::from_secs(30);
 /// After more streams than this at one position, work no longer counts: it is the same step again.
-const MOST_STREAMS: u32 = 2;
+const MAX_STREAMS: u32 = 2;
 
 /// A source's evidence that it is well, although its position does not move.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -62,18 +62,15 @@ pub(super) fn judge_progress(evidence: &ProgressEvidence, present: Circumstances
         duration: now.saturating_duration_since(since),
     };
     let work = evidence.worked_at.max(present.settled_at);
-    let since = [
-        evidence.unacked_since,
-        work.filter(|_| evidence.streams <= MOST_STREAMS),
-    ]
-    .into_iter()
-    .flatten()
-    .fold(evidence.advanced_at?, Instant::max);
+    let since = [evidence.unacked_since, work.filter(|_| evidence.streams <= MAX_STREAMS)]
+        .into_iter()
+        .flatten()
+        .fold(evidence.advanced_at?, Instant::max);
     let of_events = if present.waits_for_sinks {
         Some(stall(PipelinePart::Sink, since))
     } else {
         Some(stall(PipelinePart::Source, since)).filter(|silence| {
-            evidence.unacked_since.is_some() || (silence.duration >= LONGEST_SILENCE && !present.may_rest)
+            evidence.unacked_since.is_some() || (silence.duration >= MAX_SILENCE && !present.may_rest)
         })
     };
     let of_store = evidence

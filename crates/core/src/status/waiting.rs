@@ -131,7 +131,7 @@ pub(super) struct GiveUpRequests {
 }
 
 impl GiveUpRequests {
-    const MOST: usize = 100;
+    const MAX: usize = 100;
 
     fn lock(&self) -> MutexGuard<'_, Vec<GiveUpRequest>> {
         self.requests.lock().unwrap_or_else(PoisonError::into_inner)
@@ -174,7 +174,7 @@ impl PipelineStatus {
         let (answer, answered) = oneshot::channel();
         let mut requests = self.give_ups.lock();
         requests.retain(|request| !request.answer.is_closed());
-        if requests.len() < GiveUpRequests::MOST {
+        if requests.len() < GiveUpRequests::MAX {
             let event = event.to_owned();
             requests.push(GiveUpRequest { event, answer });
         }

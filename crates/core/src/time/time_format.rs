@@ -115,7 +115,7 @@ impl EarliestTime {
 }
 
 /// The largest exponent that is accepted. No valid timestamp has this many digits in any unit.
-const MOST_PLACES: usize = 40;
+const MAX_PLACES: usize = 40;
 
 /// The number of digits after the decimal point that are used.
 const BILLIONTHS: usize = 9;
@@ -131,7 +131,7 @@ fn parse_whole_and_billionths(text: &str) -> Option<(i64, i64)> {
     let is_negative = whole.starts_with('-');
     let whole = whole.strip_prefix('-').unwrap_or(whole);
     let is_digits = |text: &str| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
-    if !is_digits(whole) || !is_digits(fraction) || exponent.unsigned_abs() > MOST_PLACES {
+    if !is_digits(whole) || !is_digits(fraction) || exponent.unsigned_abs() > MAX_PLACES {
         return None;
     }
     // Pad the digits with zeros, because the exponent can move the decimal point past the last digit.

@@ -16,7 +16,7 @@ use tailpost_readers::comparison::content::{NullMembers, json_checksum};
 /// Number of levels of a JSON column whose members count as fields.
 const DEEPEST_MEMBER: usize = 2;
 /// A document can have made-up names.
-const MOST_FIELDS: usize = 200;
+const MAX_FIELDS: usize = 200;
 
 /// A value in a row or a record. It shares their bytes.
 #[derive(Clone)]
@@ -77,7 +77,7 @@ impl SampledValue {
         let Self::Json(object, _) = self else { return None };
         let mut members = Vec::new();
         let listed = json::for_each_member(str::from_utf8(object).ok()?, |name, value| {
-            let name = name.decoded_text().filter(|_| members.len() < MOST_FIELDS);
+            let name = name.decoded_text().filter(|_| members.len() < MAX_FIELDS);
             members.extend(name.map(|name| (name.into_owned(), object.slice_ref(value.as_bytes()))));
         });
         listed.ok().map(|()| members)
@@ -139,7 +139,7 @@ impl PairedField {
         let mut members = BTreeMap::new();
         for (pair, object) in self.values.iter().enumerate() {
             for (name, json) in object.members().unwrap_or_default() {
-                if is_plain_name(&name) && (members.len() < MOST_FIELDS || members.contains_key(&name)) {
+                if is_plain_name(&name) && (members.len() < MAX_FIELDS || members.contains_key(&name)) {
                     let values = members
                         .entry(name)
                         .or_insert_with(|| vec![SampledValue::Absent; self.values.len()]);
@@ -171,7 +171,7 @@ impl PairedFields {
         for name in names
             .into_iter()
             .filter(|name| is_plain_name(name) && !left_out.contains(name))
-            .take(MOST_FIELDS)
+            .take(MAX_FIELDS)
         {
             let cells = Vec::from_iter(rows.iter().map(|row| {
                 let (table, row) = (*row)?;
@@ -199,7 +199,7 @@ impl PairedFields {
                 fields[level]
                     .iter()
                     .flat_map(PairedField::list_members)
-                    .take(MOST_FIELDS),
+                    .take(MAX_FIELDS),
             );
             level = fields.len()..fields.len() + members.len();
             fields.extend(members);

@@ -96,8 +96,8 @@ impl<'a> SampledPart<'a> {
         })
     }
 
-    /// The field whose times are nearest to the wanted ones, and differ by less than `most_seconds`.
-    pub(super) fn find_time(&self, most_seconds: i64) -> Option<FoundTemplate<'a>> {
+    /// The field whose times are nearest to the wanted ones, and differ by less than `max_seconds`.
+    pub(super) fn find_time(&self, max_seconds: i64) -> Option<FoundTemplate<'a>> {
         let wanted = Vec::from_iter(self.wanted.iter().map(|text| parse_time(text.as_ref()?)));
         wanted.iter().flatten().next()?;
         let judged = self.fields.all().filter_map(|field| {
@@ -109,7 +109,7 @@ impl<'a> SampledPart<'a> {
                     .map(|(ours, theirs)| ours.duration_since(theirs).abs());
                 sum += gap.unwrap_or_default().as_millis();
                 ours.or(*theirs)
-                    .map(|_| gap.is_some_and(|gap| gap.as_secs() < most_seconds))
+                    .map(|_| gap.is_some_and(|gap| gap.as_secs() < max_seconds))
             }))?;
             Some((
                 (

@@ -14,7 +14,7 @@ use super::part::{SampledPart, count_few_mismatches};
 use crate::placeholder::{field_source_node, format_placeholder, text_node_with_dollars_escaped};
 
 /// An application can make up the names of headers.
-const MOST_HEADERS: usize = 30;
+const MAX_HEADERS: usize = 30;
 
 /// The sample, arranged for the search.
 pub(super) struct Examples<'a> {
@@ -164,11 +164,7 @@ pub(super) fn propose_stored_headers(examples: &Examples<'_>, guessed: &[String]
         });
         count_few_mismatches(comparisons).is_some()
     };
-    let holders = examples
-        .fields
-        .all()
-        .filter(gives_only_known_headers)
-        .take(MOST_HEADERS);
+    let holders = examples.fields.all().filter(gives_only_known_headers).take(MAX_HEADERS);
     let stored = holders
         .flat_map(|field| [FieldForm::Text, FieldForm::Base64].map(|form| Proposal::from_field(&PATH, field, form)));
     let removed = [PATH, ["columns", "trace"]]
@@ -189,7 +185,7 @@ pub(super) fn list_header_names<'r>(examples: &Examples<'r>) -> Vec<&'r str> {
         .chain(&examples.others)
         .flat_map(|record| &record.headers);
     let names = headers.map(|header| &*header.name).filter(|name| seen.insert(*name));
-    names.take(MOST_HEADERS).collect()
+    names.take(MAX_HEADERS).collect()
 }
 
 pub(super) fn header_in(record: &Record, name: &str) -> Option<Bytes> {

@@ -17,7 +17,7 @@ use crate::placeholder::{format_placeholder, text_node_with_dollars_escaped};
 use crate::remarks::{Remarks, quoted_list};
 
 /// A column with more values is no kind of event.
-const MOST_KINDS: usize = 50;
+const MAX_KINDS: usize = 50;
 
 /// A column's values, each with the topic of its records.
 type TopicByValue<'r> = BTreeMap<String, &'r str>;
@@ -62,7 +62,7 @@ fn map_values_to_topics<'r>(field: &PairedField, records: &[&'r Record]) -> Opti
             return None;
         }
     }
-    (field.is_column() && topics.len() <= MOST_KINDS.min(records.len() / 2)).then_some(topics)
+    (field.is_column() && topics.len() <= MAX_KINDS.min(records.len() / 2)).then_some(topics)
 }
 
 /// The route matches only the known values, so that another one makes a dead letter instead of going to a wrong topic.

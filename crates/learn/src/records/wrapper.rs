@@ -17,7 +17,7 @@ use crate::placeholder::format_placeholder;
 
 const DEEPEST_WRAPPER: usize = 4;
 /// An object can have made-up names.
-const MOST_MEMBERS: usize = 100;
+const MAX_MEMBERS: usize = 100;
 /// A poller sends most rows within this time.
 const SENDING_SECONDS: i64 = 86_400;
 
@@ -161,7 +161,7 @@ impl WrapperSearch<'_> {
             .filter(|name| seen.insert(*name));
         let space = if self.has_spaces { " " } else { "" };
         let mut members = Vec::new();
-        for name in names.take(MOST_MEMBERS) {
+        for name in names.take(MAX_MEMBERS) {
             let [values, others] = [&objects, &others].map(|objects| {
                 let values = objects
                     .iter()

@@ -25,9 +25,9 @@ const CLAIMS: &str = "attempt retry retries tries lock lease leader claim acquir
 /// Parts of the names of the columns that can also change when an attempt fails.
 const OTHER_UPDATES: &str = "updat modif version error fail last next";
 /// A column with more values has neither the names of a poller's machines nor its attempts, as `claim_id` of an insurer.
-const MOST_CLAIMANTS: usize = 10;
+const MAX_CLAIMANTS: usize = 10;
 /// A table with more rows, or with an older row, has a history. It is no queue that a poller keeps empty.
-const LONGEST_QUEUE: u64 = 100;
+const MAX_QUEUE: u64 = 100;
 const OLDEST_IN_QUEUE: SignedDuration = SignedDuration::from_hours(24);
 /// The beginnings of the values that some languages store for a time that is not set.
 const ZERO_TIMES: [&str; 4] = ["0000-", "0001-01-01", "1970-01-01", "-infinity"];
@@ -142,7 +142,7 @@ impl<'t> SentMarks<'t> {
             } else {
                 named.contains(&&*column.name)
             };
-            let is_claim = name_contains_any_part(&column.name, CLAIMS) && sent.len() <= MOST_CLAIMANTS;
+            let is_claim = name_contains_any_part(&column.name, CLAIMS) && sent.len() <= MAX_CLAIMANTS;
             let is_suspect = (is_mark && (sent.len() == 1 || !is_status(column))) || is_claim;
             let mut new = sample.unsent_new_rows();
             match (is_suspect, sent.len()) {
@@ -168,7 +168,7 @@ impl<'t> SentMarks<'t> {
                 .parse_epoch_micros(time)
                 .is_some_and(|us| us < oldest_us)
         };
-        groups.iter().map(|group| group.rows).sum::<u64>() > LONGEST_QUEUE
+        groups.iter().map(|group| group.rows).sum::<u64>() > MAX_QUEUE
             || find_creation_time(self.table).is_some_and(|column| column.non_null_samples().any(is_old))
     }
 

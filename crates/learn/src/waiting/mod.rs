@@ -33,7 +33,7 @@ pub struct ConditionSearch<'a, Select> {
 impl<Select: AsyncFn(&str) -> Option<Selection>> ConditionSearch<'_, Select> {
     /// `None` if nothing shows which rows wait.
     pub async fn choose_condition(&self) -> Option<WaitingRows> {
-        const MOST_TESTS: usize = 3;
+        const MAX_TESTS: usize = 3;
         const UNTESTED: &str = "only your poller's query can show that these are the waiting rows";
         let by_names = self.marks.propose_waiting_rows(self.groups, self.syntax);
         let Some(sample) = self.sample else {
@@ -57,7 +57,7 @@ impl<Select: AsyncFn(&str) -> Option<Selection>> ConditionSearch<'_, Select> {
         };
         let mut others = self.marks.propose_from_sent_rows(sample, self.syntax);
         others.sort_by_key(|waiting| waiting.doubt.is_some());
-        for waiting in [all].into_iter().chain(others.into_iter().take(MOST_TESTS)) {
+        for waiting in [all].into_iter().chain(others.into_iter().take(MAX_TESTS)) {
             if let (waiting, ConditionVerdict::Holds { .. }) = self.narrow_and_test(waiting, sample).await {
                 return Some(waiting);
             }
@@ -170,7 +170,7 @@ pub fn describe_rows(condition: &str) -> String {
 pub fn describe_counts(selected: &[RowGroup]) -> Option<String> {
     let counts = count_by_status(selected);
     let total = Some(counts.values().sum::<u64>()).filter(|total| *total > 0)?;
-    let precision = if total >= RowGroup::MOST_ROWS { "at least " } else { "" };
+    let precision = if total >= RowGroup::MAX_ROWS { "at least " } else { "" };
     let statuses = counts
         .iter()
         .filter_map(|(status, rows)| Some(format!(", {rows} with `{}`", (*status)?)));

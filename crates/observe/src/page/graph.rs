@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use super::PipelineView;
 use super::number_format::{format_bytes, format_count, format_duration, format_rate};
-use crate::history::{SPAN, TrendPoint};
+use crate::history::{MAX_POINT_AGE, TrendPoint};
 
 /// The size of a graph in its own coordinates.
 const WIDTH: f64 = 720.0;
@@ -19,7 +19,7 @@ const SPANS: [Duration; 4] = [
     Duration::from_secs(300),
     Duration::from_secs(900),
     Duration::from_secs(1800),
-    SPAN,
+    MAX_POINT_AGE,
 ];
 /// Points of a tile's small graph.
 const SPARKLINE_POINTS: usize = 24;
@@ -119,7 +119,10 @@ fn round_up_to_time_axis_limit(seconds: f64) -> f64 {
 /// Renders a pipeline's graphs. A graph is left out if its curves are too low to see.
 pub(super) fn render(view: &PipelineView<'_>) -> String {
     let age = view.trend.points.front().map(|first| view.now - first.at);
-    let span = SPANS.into_iter().find(|span| Some(*span) >= age).unwrap_or(SPAN);
+    let span = SPANS
+        .into_iter()
+        .find(|span| Some(*span) >= age)
+        .unwrap_or(MAX_POINT_AGE);
     GRAPHS.iter().filter_map(|graph| graph.render(view, span)).collect()
 }
 

@@ -2,7 +2,7 @@ use tailpost_core::status::{BusyKey, PipelineStatus, RetainedLog, SourceStatus, 
 
 use super::health::Urgency;
 use super::*;
-use crate::history::{STEP, TrendPoint};
+use crate::history::{POINT_INTERVAL, TrendPoint};
 use crate::ready::ReadinessLimits;
 use crate::report::tests::eventful;
 
@@ -45,7 +45,7 @@ fn full_hour() -> Trend {
         let value = (steps * 37 % 101) as f32;
         TrendPoint {
             // The clock of a machine that has just started may not reach back an hour.
-            at: now.checked_sub(STEP * steps).unwrap_or(now),
+            at: now.checked_sub(POINT_INTERVAL * steps).unwrap_or(now),
             published_per_second: value,
             lag_bytes: Some(value * 1000.0),
             oldest_unpublished_seconds: value,

@@ -18,7 +18,7 @@ use crate::{EventProblem, MismatchRemedy};
 /// The size of the buffer that stays allocated after a large record, in bytes.
 const MAX_KEPT_BUFFER: usize = 64 << 10;
 /// A longer list would be slower to search than the shared cache.
-const MOST_RECENT_SCHEMAS: usize = 16;
+const MAX_RECENT_SCHEMAS: usize = 16;
 
 /// The texts for the placeholders of an encoding's templates.
 #[derive(Debug, Clone, Copy)]
@@ -226,7 +226,7 @@ impl PartEncoder {
             checksum: schema.checksum,
             message: self.last_message_type_name().map(str::to_owned),
         });
-        self.recent.truncate(MOST_RECENT_SCHEMAS - 1);
+        self.recent.truncate(MAX_RECENT_SCHEMAS - 1);
         self.recent.push(RecentSchema {
             selector: self.selector.clone(),
             schema,

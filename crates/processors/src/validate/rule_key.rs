@@ -8,7 +8,7 @@ use super::field_text;
 use crate::field::{EventFields, FieldPath};
 
 /// A name with more bytes than this is replaced by its hash, to limit memory use.
-const LONGEST_NAME: usize = 128;
+const MAX_NAME: usize = 128;
 /// The separator between the field values in a name.
 const BETWEEN: char = '\u{1f}';
 
@@ -21,7 +21,7 @@ pub(super) fn join_fields_into_key(paths: &[FieldPath], fields: &EventFields<'_>
         }
         name.push_str(&field_text(fields, path)?);
     }
-    if name.len() <= LONGEST_NAME {
+    if name.len() <= MAX_NAME {
         return Some(name);
     }
     let mut hash = "sha256:".to_owned();

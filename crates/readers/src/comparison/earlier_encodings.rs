@@ -19,7 +19,7 @@ use super::reencoder::{ReencodeError, Reencoder, UnencodedPart, schema_id_of};
 use crate::read_back::RecordPlace;
 
 /// Any binary value can seem to begin with a schema's id.
-const MOST_SCHEMAS_OF_TOPIC: usize = 1000;
+const MAX_SCHEMAS_OF_TOPIC: usize = 1000;
 
 /// The schemas of a key and a value. `None` stands for a part that is not encoded.
 type RecordSchemaIds = [Option<RegistrySchemaId>; 2];
@@ -119,7 +119,7 @@ impl EarlierEncodings {
         let topic = self.topic_checksum_unless_renamable(fingerprint);
         self.stored_pairs.insert(checksum((fingerprint.id, ids)));
         let schemas = self.stored_schemas.entry(topic).or_default();
-        if schemas.len() < MOST_SCHEMAS_OF_TOPIC {
+        if schemas.len() < MAX_SCHEMAS_OF_TOPIC {
             schemas.insert(ids);
         }
     }
@@ -202,7 +202,7 @@ impl EarlierEncodings {
         else {
             return earlier;
         };
-        let mut is_doubted = schemas.len() == MOST_SCHEMAS_OF_TOPIC;
+        let mut is_doubted = schemas.len() == MAX_SCHEMAS_OF_TOPIC;
         for ids in schemas {
             if !self.stored_pairs.may_contain(checksum((event.today.id, ids))) || checksum(ids) == event.today_schemas {
                 continue;

@@ -17,9 +17,9 @@ use super::reencoder::Reencoder;
 use crate::read_back::{RecordPlace, TargetReader};
 
 /// The time between two reads of the target.
-pub const ROUND: Duration = Duration::from_millis(250);
+pub const READ_INTERVAL: Duration = Duration::from_millis(250);
 /// The memory for the unpaired records of each side.
-const MOST_BYTES: u64 = 32 << 20;
+const MAX_BYTES: u64 = 32 << 20;
 
 /// The parts that two records must share to be taken for one event.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -125,7 +125,7 @@ impl<Origin> UnpairedQueue<Origin> {
 
     /// The numbers of the oldest records: those that have waited too long, and half of a full queue.
     fn overdue_record_numbers(&self, now: Instant, wait: Duration) -> Vec<u64> {
-        let surplus = if self.bytes > MOST_BYTES {
+        let surplus = if self.bytes > MAX_BYTES {
             self.records.len().div_ceil(2)
         } else {
             0
@@ -189,7 +189,7 @@ impl RecordPairing {
     }
 
     pub fn is_event_queue_full(&self) -> bool {
-        self.expected.bytes > MOST_BYTES
+        self.expected.bytes > MAX_BYTES
     }
 
     pub fn add_expected_record(&mut self, id: String, mut record: Record) {
@@ -213,7 +213,7 @@ impl RecordPairing {
 
     pub fn add_target_record(&mut self, record: Record, place: RecordPlace) {
         self.found.push(place, self.fingerprinter.fingerprint(&record), record);
-        if self.found.bytes > MOST_BYTES {
+        if self.found.bytes > MAX_BYTES {
             self.pair_unambiguous_records();
             for number in self.found.overdue_record_numbers(Instant::now(), Duration::MAX) {
                 let dropped = self.found.remove(number);
@@ -251,7 +251,7 @@ impl RecordPairing {
             }
         }
         // The event of a record may come late, and then waits itself.
-        self.report_extra_records(now, self.wait.saturating_mul(2).saturating_add(ROUND * 4));
+        self.report_extra_records(now, self.wait.saturating_mul(2).saturating_add(READ_INTERVAL * 4));
     }
 
     pub fn into_report(mut self) -> RehearsalReport {

@@ -7,7 +7,7 @@ use serde::Serialize;
 use super::record_difference::{DifferenceKind, RecordDifference};
 
 /// The most kinds for each part of a record. An application can make up topics and header names.
-const MOST_KINDS: usize = 50;
+const MAX_KINDS: usize = 50;
 
 #[derive(Default, Serialize)]
 pub struct RehearsalCounts {
@@ -63,7 +63,7 @@ impl RehearsalReport {
     pub(super) fn add_difference(&mut self, example: &str, RecordDifference { kind, values, .. }: RecordDifference) {
         if let Some(known) = self.differences.get_mut(&kind) {
             known.count += 1;
-        } else if self.differences.keys().filter(|known| known.part == kind.part).count() < MOST_KINDS {
+        } else if self.differences.keys().filter(|known| known.part == kind.part).count() < MAX_KINDS {
             (self.announce_new_kind)(&kind);
             let (expected, found) = values.filter(|_| self.keeps_values).unzip();
             self.differences.insert(

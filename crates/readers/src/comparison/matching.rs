@@ -8,9 +8,9 @@ use super::fingerprint::{Fingerprint, checksum};
 use crate::read_back::RecordPlace;
 
 /// Bounds the search for a similar record if an application gives one id to very many events.
-const MOST_CANDIDATES: usize = 64;
+const MAX_CANDIDATES: usize = 64;
 /// Bounds the memory for [`RangeMatches::unclaimed`].
-const MOST_UNCLAIMED: usize = 400_000;
+const MAX_UNCLAIMED: usize = 400_000;
 
 /// An event's id, or the record's content if no header has the id.
 pub(super) fn id_or_content_hash(fingerprint: &Fingerprint) -> u64 {
@@ -96,7 +96,7 @@ pub(super) struct RangeMatches {
 
 impl RangeMatches {
     fn remember_unmatched_record(&mut self, record: &TargetRecord) {
-        if self.unclaimed.len() < MOST_UNCLAIMED {
+        if self.unclaimed.len() < MAX_UNCLAIMED {
             self.unclaimed
                 .extend(topic_key_and_time_checksum(&record.fingerprint, record.time_ms));
         }
@@ -175,7 +175,7 @@ fn match_records_with_same_id(
             let own = equal.split_off(..count).filter(|own| !own.is_empty()).or_else(|| {
                 let similar = unclaimed
                     .iter()
-                    .take(MOST_CANDIDATES)
+                    .take(MAX_CANDIDATES)
                     .position(|group| may_be_same_event(&wanted, &group[0].fingerprint, renamed_topics))?;
                 let group = unclaimed.remove(similar)?;
                 let (own, rest) = group.split_at(if takes_rest { group.len() } else { 1 });

@@ -24,8 +24,8 @@ use std::io;
 /// The clocks of the database and of the target may differ by this much.
 pub const CLOCK_SKEW_MS: i64 = 60_000;
 /// A template can make up a topic for each event.
-pub const MOST_TOPICS: usize = 100_000;
-const MOST_SHOWN_BYTES: usize = 4096;
+pub const MAX_TOPICS: usize = 100_000;
+const MAX_SHOWN_BYTES: usize = 4096;
 
 /// Begins to show the progress of one step, with the words that follow the count.
 pub type StartProgress = fn(&'static str) -> ShowProgress;
@@ -39,7 +39,7 @@ pub fn describe_temporary_file_error(error: &io::Error) -> String {
 /// The start of a key, a header's value or a payload, for `--show-values`.
 pub(crate) fn format_bytes_preview(bytes: Option<&[u8]>) -> String {
     let Some(bytes) = bytes else { return "(none)".to_owned() };
-    let (start, rest) = bytes.split_at(bytes.len().min(MOST_SHOWN_BYTES));
+    let (start, rest) = bytes.split_at(bytes.len().min(MAX_SHOWN_BYTES));
     let text = start
         .utf8_chunks()
         .map(|chunk| format!("{}{}", chunk.valid(), chunk.invalid().escape_ascii()));

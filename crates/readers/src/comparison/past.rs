@@ -18,7 +18,7 @@ use super::matching::{ExpectedRecord, FoundCopies, RangeMatches, TargetRecord, i
 use super::other_relay::OtherRelayRecords;
 use super::reencoder::{Reencoder, UnencodedPart};
 use super::tally::FateTally;
-use super::{CLOCK_SKEW_MS, MOST_TOPICS, StartProgress};
+use super::{CLOCK_SKEW_MS, MAX_TOPICS, StartProgress};
 use crate::id_list::is_valid_in_id_list;
 use crate::read_back::{ReadPurpose, StartTimeByTopic, TargetReader, UnverifiableRange};
 use crate::scan::{ScanOutcome, ScannedEvent};
@@ -232,7 +232,7 @@ impl PastEventsComparison {
             extend_read_range_for_event(&mut self.topics, record, label);
             self.expected_count += 1;
             self.count_without_id += u64::from(fingerprint.id.is_none());
-        } else if self.unwanted_topics.len() < MOST_TOPICS {
+        } else if self.unwanted_topics.len() < MAX_TOPICS {
             extend_read_range_for_event(&mut self.unwanted_topics, record, label);
         }
         if let Some(encodings) = &mut self.encodings {
@@ -389,7 +389,7 @@ impl PastEventsComparison {
         if let Some(other) = &mut self.other_relay {
             matched = other.tally_its_events(matched, &mut self.labels, &mut self.tally)?;
         }
-        let most_lead_ms = if self.is_from_rows { ROW_CLOCK_LEAD_MS } else { 0 };
+        let max_lead_ms = if self.is_from_rows { ROW_CLOCK_LEAD_MS } else { 0 };
         let mut key = None;
         let mut history = OrderingKeyHistory::default();
         while let Some(event) = matched.next_if(|_| true)? {
@@ -411,8 +411,8 @@ impl PastEventsComparison {
                     .first_found
                     .get(&event.topic)
                     .is_some_and(|first| *first < event.label),
-                row_clock_lead_ms: matches.clock_lead_ms.unwrap_or(0).clamp(0, most_lead_ms),
-                unmeasured_clock_lead_ms: matches.clock_lead_ms.map_or(most_lead_ms, |_| 0),
+                row_clock_lead_ms: matches.clock_lead_ms.unwrap_or(0).clamp(0, max_lead_ms),
+                unmeasured_clock_lead_ms: matches.clock_lead_ms.map_or(max_lead_ms, |_| 0),
                 has_changed_twin: event.key_and_time.is_some_and(|own| matches.unclaimed.contains(&own)),
             };
             let lead_ms = clues.row_clock_lead_ms + clues.unmeasured_clock_lead_ms + CLOCK_SKEW_MS;

@@ -11,9 +11,9 @@ use tailpost_core::record::encoded::RecordPart;
 use tailpost_encoding::RegistrySchemaId;
 use tailpost_processors::write_confluent_wire_format;
 
-const MOST_SCHEMAS: usize = 10_000;
+const MAX_SCHEMAS: usize = 10_000;
 /// Each failed request can take the whole timeout, so a registry is given up after this many.
-const MOST_FAILED_REQUESTS: usize = 3;
+const MAX_FAILED_REQUESTS: usize = 3;
 
 /// `None` if the key or value is null, or not in the wire format.
 pub(crate) fn schema_id_of(part: Option<&[u8]>) -> Option<RegistrySchemaId> {
@@ -121,8 +121,8 @@ impl Reencoder {
     async fn find_schema(&mut self, id: RegistrySchemaId, settings: &EncodingConfig) -> Option<Arc<FetchedSchema>> {
         let key = (id, settings.format);
         while !self.schemas.contains_key(&key)
-            && self.schemas.len() < MOST_SCHEMAS
-            && self.failed_requests < MOST_FAILED_REQUESTS
+            && self.schemas.len() < MAX_SCHEMAS
+            && self.failed_requests < MAX_FAILED_REQUESTS
         {
             let request = async {
                 RegistryClient::new(&settings.registry)?

@@ -14,7 +14,7 @@ use super::labels::EventLabelFile;
 use crate::read_back::RecordPlace;
 
 /// The most records with one id whose values are kept.
-const MOST_COPIES: usize = 8;
+const MAX_COPIES: usize = 8;
 
 /// Knows an event by the offset of its label.
 pub struct FateTally {
@@ -68,7 +68,7 @@ impl FateTally {
         if let Some(copies) = self
             .found_values
             .get_mut(&identity)
-            .filter(|copies| copies.len() < MOST_COPIES)
+            .filter(|copies| copies.len() < MAX_COPIES)
         {
             copies.insert(place, format_record(record));
         }

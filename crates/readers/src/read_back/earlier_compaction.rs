@@ -14,8 +14,8 @@ use rdkafka::{ClientContext, Offset, Statistics, TopicPartitionList};
 use tailpost_clients::kafka::consumer::{QuietTopicContext, create_consumer_with_context};
 use tailpost_config::KafkaConfig;
 
-use super::PATIENCE;
-use super::kafka::{POLL, SMALL_FETCHES};
+use super::READ_TIMEOUT;
+use super::kafka::{POLL_INTERVAL, SMALL_FETCHES};
 
 pub(super) type TopicAndPartition = (Arc<str>, i32);
 
@@ -74,9 +74,9 @@ fn detect_compaction_by_counting_records(
         .map_err(|error| error.to_string())?;
     let mut fewest_unread = i64::MAX;
     let mut progressed_at = Instant::now();
-    while !uncounted.is_empty() && progressed_at.elapsed() < PATIENCE {
+    while !uncounted.is_empty() && progressed_at.elapsed() < READ_TIMEOUT {
         // An error shows as a lack of progress.
-        drop(consumer.poll(POLL));
+        drop(consumer.poll(POLL_INTERVAL));
         let Ok(statistics) = receiver.try_recv() else { continue };
         let mut unread = 0;
         uncounted.retain(|(topic, partition), range| {

@@ -11,7 +11,7 @@ use rdkafka::message::Message;
 use rdkafka::topic_partition_list::{Offset, TopicPartitionList};
 use tailpost_clients::kafka::admin::KafkaAdmin;
 use tailpost_clients::kafka::consumer::{PartitionConsumer, create_consumer, is_transient, record_from_message};
-use tailpost_clients::kafka::metadata::{REQUEST, first_broker_id, retry_until_leader_answers};
+use tailpost_clients::kafka::metadata::{REQUEST_TIMEOUT, first_broker_id, retry_until_leader_answers};
 use tailpost_clients::kafka::native::calls::partition_for_key;
 use tailpost_clients::kafka::remedies::explain_client_error;
 use tailpost_clients::kafka::settings::{SettingsResource, fetch_settings};
@@ -21,12 +21,12 @@ use tailpost_core::record::{REPLAYED_AT, Record};
 
 use super::earlier_compaction::{TopicAndPartition, find_partitions_with_removed_records};
 use super::{
-    PATIENCE, ReadPurpose, RecordCallback, RecordPlace, StartTimeByTopic, UnverifiableCause, UnverifiableRange,
+    READ_TIMEOUT, ReadPurpose, RecordCallback, RecordPlace, StartTimeByTopic, UnverifiableCause, UnverifiableRange,
     UnverifiableRangesByTopic, unverifiable_ranges_from_result,
 };
 
-pub(super) const POLL: Duration = Duration::from_millis(100);
-const TRANSACTION_PATIENCE: Duration = Duration::from_secs(3);
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(100);
+const TRANSACTION_TIMEOUT: Duration = Duration::from_secs(3);
 const TOPIC_LIST_LIFETIME: Duration = Duration::from_secs(2);
 /// Only the pipeline's own commit times have an order. Of other timestamps, the newest of this many dates a partition's start.
 const UNORDERED_TIMESTAMPS: usize = 100;
@@ -262,7 +262,7 @@ impl KafkaReader {
             ReadPurpose::Proof => self.list_offsets(&self.uncommitted, topic, Offset::End)?,
             ReadPurpose::Following => OffsetByPartition::new(),
         };
-        let deadline = Instant::now() + TRANSACTION_PATIENCE;
+        let deadline = Instant::now() + TRANSACTION_TIMEOUT;
         loop {
             let committed = self.list_offsets(&self.consumer, topic, Offset::End)?;
             let hidden = nonempty_offset_ranges(&committed, &written);
@@ -272,7 +272,7 @@ impl KafkaReader {
                     .map(|partition| unverifiable_partition_range(partition, UnverifiableCause::OpenTransaction, None));
                 return Ok((committed, spots.collect()));
             }
-            std::thread::sleep(POLL);
+            std::thread::sleep(POLL_INTERVAL);
         }
     }
 
@@ -368,7 +368,7 @@ impl KafkaReader {
             request.add_partition_offset(topic, partition, at)?;
         }
         let mut offsets = OffsetByPartition::new();
-        for answer in consumer.offsets_for_times(request, REQUEST)?.elements() {
+        for answer in consumer.offsets_for_times(request, REQUEST_TIMEOUT)?.elements() {
             answer.error()?;
             match (answer.offset(), at) {
                 (Offset::Offset(offset), _) => _ = offsets.insert(answer.partition(), offset),
@@ -393,7 +393,7 @@ impl KafkaReader {
         self.consumer.assign(&assignment)?;
         let mut silent_since = None;
         while !open.is_empty() {
-            let finished = match self.consumer.poll(POLL) {
+            let finished = match self.consumer.poll(POLL_INTERVAL) {
                 Some(Ok(message)) => {
                     silent_since = None;
                     let partition = message.partition();
@@ -406,7 +406,7 @@ impl KafkaReader {
                 }
                 Some(Err(KafkaError::PartitionEOF(partition))) => partition,
                 Some(Err(error)) if !is_transient(&error) => return Err(error),
-                _ if silent_since.get_or_insert_with(Instant::now).elapsed() < PATIENCE => continue,
+                _ if silent_since.get_or_insert_with(Instant::now).elapsed() < READ_TIMEOUT => continue,
                 _ => return Err(KafkaError::MessageConsumption(RDKafkaErrorCode::OperationTimedOut)),
             };
             if open.remove(&finished).is_some() {

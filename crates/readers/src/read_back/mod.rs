@@ -25,7 +25,7 @@ pub use topic_sample::{TopicSample, TopicSampler};
 use self::redis::RedisReader;
 
 /// How long a target may be silent.
-const PATIENCE: Duration = Duration::from_secs(30);
+const READ_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The topics to read, each with the time of its first wanted record in milliseconds since 1970.
 pub type StartTimeByTopic = BTreeMap<Arc<str>, i64>;

@@ -14,7 +14,7 @@ use super::kafka::KafkaReader;
 /// A topic is read from this much earlier than needed, so that a slightly older record needs no further read.
 const READ_MARGIN_MS: i64 = 3_600_000;
 /// This many keys take about 100 MB.
-const MOST_KEYS: usize = 3_500_000;
+const MAX_KEYS: usize = 3_500_000;
 
 /// When a key's last record counts as newer than a replayed one.
 #[derive(Clone, Copy)]
@@ -100,7 +100,7 @@ impl NewestRecordsByKey {
         reader.rewind_for_skipped_records();
         reader.read_to_end(&[(Arc::clone(topic), since_ms)].into(), &mut |record, _| {
             let key = self.newest.hasher().hash_one((&record.topic, &record.key));
-            if self.newest.len() < MOST_KEYS || self.newest.contains_key(&key) {
+            if self.newest.len() < MAX_KEYS || self.newest.contains_key(&key) {
                 let timestamp_ms = record.timestamp_ms;
                 let event_checksum = (self.identify_event)(&record);
                 self.newest.insert(

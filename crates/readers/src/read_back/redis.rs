@@ -13,7 +13,7 @@ use tailpost_sink_queues::ABSENT_IN_REDIS;
 use tokio::time::timeout;
 
 use super::{
-    PATIENCE, RecordCallback, RecordPlace, StartTimeByTopic, UnverifiableCause, UnverifiableRange,
+    READ_TIMEOUT, RecordCallback, RecordPlace, StartTimeByTopic, UnverifiableCause, UnverifiableRange,
     UnverifiableRangesByTopic, unverifiable_ranges_from_result,
 };
 
@@ -121,9 +121,9 @@ impl RedisReader {
 }
 
 async fn query<T: FromRedisValue>(connection: &mut RedisConnection, command: &Cmd) -> Result<T, DeliveryError> {
-    let answer = timeout(PATIENCE, connection.run_command(command)).await;
+    let answer = timeout(READ_TIMEOUT, connection.run_command(command)).await;
     let answer =
-        answer.map_err(|_| DeliveryError::unavailable(format!("Redis gives no answer within {PATIENCE:?}")))?;
+        answer.map_err(|_| DeliveryError::unavailable(format!("Redis gives no answer within {READ_TIMEOUT:?}")))?;
     let answer = answer.map_err(|failure| match failure.code.as_deref() {
         Some("NOPERM") => DeliveryError::refused(
             "the Redis user may not read the stream. Remedy: allow TYPE, XINFO and XRANGE".to_owned(),

@@ -12,9 +12,9 @@ use super::ReadPurpose;
 use super::kafka::KafkaReader;
 
 /// All partitions of a read share these two limits.
-const MOST_RECORDS: usize = 2_000;
-const MOST_BYTES: usize = 12 << 20;
-const MOST_TOPICS: usize = 20;
+const MAX_RECORDS: usize = 2_000;
+const MAX_BYTES: usize = 12 << 20;
+const MAX_TOPICS: usize = 20;
 
 pub struct TopicSample {
     pub topic: Arc<str>,
@@ -42,7 +42,7 @@ impl TopicSampler {
 
     /// A small sample without values and headers. `None` if the topic cannot be read.
     pub fn read_newest_keys(&self, topic: &Arc<str>) -> Option<TopicSample> {
-        const MOST_KEYS: usize = 200;
+        const MAX_KEYS: usize = 200;
         let partitions = self.0.partition_count(topic)?;
         let mut records = Vec::new();
         let keep_key = |mut record: Record| {
@@ -52,7 +52,7 @@ impl TopicSampler {
         };
         block_in_place(|| {
             self.0
-                .read_last_records(topic, MOST_KEYS.div_ceil(partitions) as i64, keep_key)
+                .read_last_records(topic, MAX_KEYS.div_ceil(partitions) as i64, keep_key)
         })
         .ok()?;
         records.sort_by_key(|record| std::cmp::Reverse(record.timestamp_ms));
@@ -69,17 +69,17 @@ impl TopicSampler {
         let existing = topics
             .iter()
             .filter_map(|topic| Some((topic, self.0.partition_count(topic)?)));
-        let existing = Vec::from_iter(existing.take(MOST_TOPICS));
+        let existing = Vec::from_iter(existing.take(MAX_TOPICS));
         let all_partitions = existing.iter().map(|(_, partitions)| partitions).sum();
         let read = |(topic, partitions): (&Arc<str>, usize)| {
             let mut kept = BTreeMap::<_, (VecDeque<Record>, usize)>::new();
-            let count = MOST_RECORDS.div_ceil(all_partitions) as i64;
+            let count = MAX_RECORDS.div_ceil(all_partitions) as i64;
             let mut complete_after_ms = i64::MIN;
             let cut = self.0.read_last_records(topic, count, |record| {
                 let (records, bytes) = kept.entry(record.partition).or_default();
                 *bytes += record.byte_len();
                 records.push_front(record);
-                while *bytes > MOST_BYTES / all_partitions
+                while *bytes > MAX_BYTES / all_partitions
                     && records.len() > 1
                     && let Some(oldest) = records.pop_back()
                 {

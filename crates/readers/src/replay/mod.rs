@@ -33,7 +33,7 @@ use super::isolation::unique_reader_identity;
 use super::past_events::{PastEventSelection, pipeline_for_replay};
 
 /// The time between two reports of the progress.
-const REPORT: Duration = Duration::from_millis(200);
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The events to replay, and where they go.
 pub struct ReplayRequest {
@@ -103,7 +103,7 @@ pub async fn replay(
     let mut running = Box::pin(async { tokio::join!(relaying, warning).0 });
     let mut log_bytes = 1;
     loop {
-        let ended = timeout(REPORT, &mut running).await;
+        let ended = timeout(PROGRESS_INTERVAL, &mut running).await;
         let snapshot = status.snapshot();
         if let Ok(ended) = ended {
             return ended.map(|()| snapshot.totals);

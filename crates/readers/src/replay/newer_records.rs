@@ -11,7 +11,7 @@ use tokio::sync::mpsc;
 use crate::comparison::fingerprint::Fingerprinter;
 use crate::read_back::{NewerIf, NewestRecordsByKey, ReadPurpose, TargetReader};
 
-const MOST_CHECKED_TOPICS: usize = 1000;
+const MAX_CHECKED_TOPICS: usize = 1000;
 
 pub const MAY_ERASE_NEWER_RECORD: &str = "the topic is compacted, and the key's last record is another \
     event that may be newer. Remedy: list the key's events with `tailpost verify --where`. If this event is the \
@@ -54,7 +54,7 @@ pub struct ReplayedTopics {
 
 impl ReplayedTopics {
     pub fn channel() -> (Self, mpsc::Receiver<Arc<str>>) {
-        let (sender, receiver) = mpsc::channel(MOST_CHECKED_TOPICS);
+        let (sender, receiver) = mpsc::channel(MAX_CHECKED_TOPICS);
         (
             Self {
                 seen: HashSet::new(),
@@ -65,7 +65,7 @@ impl ReplayedTopics {
     }
 
     pub fn add(&mut self, topic: &Arc<str>) {
-        if self.seen.len() < MOST_CHECKED_TOPICS && self.seen.insert(Arc::clone(topic)) {
+        if self.seen.len() < MAX_CHECKED_TOPICS && self.seen.insert(Arc::clone(topic)) {
             // The receiver is gone after its warning.
             let _ = self.sender.try_send(Arc::clone(topic));
         }

@@ -16,16 +16,16 @@ use tokio_util::sync::CancellationToken;
 use super::halt::UNSENT;
 use super::news::RelayUpdate;
 use super::transaction::SinkTransaction;
-use super::window::GATHER;
+use super::window::ACK_BATCH_DELAY;
 use super::{Relay, RelayEnd, RelayOutcome};
 
 /// With this many records in flight, the sink may linger to fill its batches even while the relay waits for room.
 const LINGERING: usize = 1024;
 /// The relay's loop runs at least this often, even when idle.
-const HEARTBEAT: Duration = Duration::from_secs(1);
+const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
 /// A gap this long between two loop iterations means that the process was suspended. The value is half the time for
 /// which database servers let a silent client keep the source's lock.
-const SUSPENSION: Duration = Duration::from_secs(5);
+const SUSPENSION_THRESHOLD: Duration = Duration::from_secs(5);
 
 /// The longest drain while the target denies access. The stop may be the restart that brings a new secret.
 const DENIED_DRAIN: Duration = Duration::from_secs(3);
@@ -122,7 +122,7 @@ impl<S: Sink> Relay<S> {
     /// Returns `Some` if another instance has taken over, or may have. Nothing more may be sent then.
     fn end_if_other_instance_took_over(&mut self, abandon: &CancellationToken) -> Option<RelayEnd> {
         let gap = self.last_turn.elapsed();
-        if self.settings.overtakable && gap >= SUSPENSION {
+        if self.settings.overtakable && gap >= SUSPENSION_THRESHOLD {
             return Some(RelayEnd::Suspended { seconds: gap.as_secs() });
         }
         self.last_turn = Instant::now();
@@ -194,7 +194,7 @@ impl<S: Sink> Relay<S> {
             Ok(()) = self.operator.pauses.changed() => {}
             () = around.abandon.cancelled() => {}
             () = sleep_until_or_forever(commit_at), if commit_at.is_some() => {}
-            () = sleep_until(self.last_turn + HEARTBEAT) => {}
+            () = sleep_until(self.last_turn + HEARTBEAT_INTERVAL) => {}
             () = sleep_until_or_forever(decide_at), if decide_at.is_some() => {}
             () = sleep_until_or_forever(drain_until), if drain_until.is_some() => {
                 tracing::warn!(
@@ -282,7 +282,7 @@ async fn wait_for_sink_ready_or_report(sink: &mut impl Sink, busy: bool, gather:
         return sink.ready().await;
     }
     if gather {
-        sleep(GATHER).await;
+        sleep(ACK_BATCH_DELAY).await;
     }
     sink.poll_reports().await;
     Ok(())

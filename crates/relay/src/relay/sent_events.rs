@@ -10,7 +10,7 @@ use tailpost_core::position::{EventPosition, Position};
 use tailpost_core::status::WaitingEvent;
 
 /// Event ids are truncated to this many bytes.
-const LONGEST_ID: usize = 256;
+const MAX_ID: usize = 256;
 
 /// The events in flight, ordered by sequence number.
 #[derive(Debug, Default)]
@@ -44,7 +44,7 @@ impl SentEvents {
     }
 
     pub(super) fn push(&mut self, seq: Seq, at: EventPosition, target: &Arc<str>, id: &[u8]) {
-        let id = id.get(..LONGEST_ID).unwrap_or(id);
+        let id = id.get(..MAX_ID).unwrap_or(id);
         self.ids.extend(id);
         self.events.push_back(SentEvent {
             seq,
@@ -159,7 +159,7 @@ mod tests {
             .iter_with_descriptions()
             .filter_map(|(_, event)| event.id)
             .collect();
-        assert_eq!(ids, ["b".to_owned(), at(2).to_string(), "x".repeat(LONGEST_ID)]);
+        assert_eq!(ids, ["b".to_owned(), at(2).to_string(), "x".repeat(MAX_ID)]);
         sent.forget_before(Seq(4));
         assert!(sent.events.is_empty() && sent.ids.is_empty());
     }

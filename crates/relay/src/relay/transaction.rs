@@ -13,7 +13,7 @@ use super::window::now_unix_us;
 const IDLE_INTERVAL: Duration = Duration::from_secs(1);
 /// During a backlog, the source counts as idle after this long without an event. This is longer than a source takes to
 /// fill a batch.
-const LULL: Duration = Duration::from_millis(10);
+const BACKLOG_IDLE_TIMEOUT: Duration = Duration::from_millis(10);
 /// A commit may be delayed by the event's age divided by this number, up to [`BACKLOG_INTERVAL`]. Fewer commits clear a
 /// backlog faster: nothing is sent while the brokers finish a commit, and that takes a large share of
 /// [`SinkTransaction::interval`].
@@ -95,7 +95,7 @@ impl SinkTransaction {
     /// would cost too much.
     pub(super) fn commit_deadline_when_idle(&self) -> Instant {
         if self.last_event_age() > self.interval {
-            self.last + LULL
+            self.last + BACKLOG_IDLE_TIMEOUT
         } else {
             self.last
         }

@@ -14,7 +14,7 @@ use tokio::time::{Instant, sleep};
 use super::parts::PartsFactory;
 
 /// A connection that lasted this long counts as healthy and resets the back-off.
-const LASTING: Duration = Duration::from_secs(10);
+const MIN_HEALTHY_UPTIME: Duration = Duration::from_secs(10);
 /// How often a stand-by checks whether it can take over the source.
 const STAND_BY: Duration = Duration::from_secs(1);
 
@@ -92,7 +92,7 @@ impl<P: PartsFactory> SourceConnector<P> {
             };
             // Reset the back-off only after a lasting connection, so that connections that fail at once cannot cause a
             // tight loop.
-            if self.status.state() == State::Streaming && begun.elapsed() >= LASTING {
+            if self.status.state() == State::Streaming && begun.elapsed() >= MIN_HEALTHY_UPTIME {
                 backoff.reset();
             }
             let reason = error_chain(&error);

@@ -18,9 +18,9 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 /// The minimum interval between two saves of the checkpoint. The final save at shutdown does not wait for it.
 const SAVE_INTERVAL: Duration = Duration::from_secs(1);
-const RETRY: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// While the store denies access, the wait grows up to this time.
-const LONGEST_RETRY: Duration = Duration::from_secs(30);
+const MAX_RETRY_DELAY: Duration = Duration::from_secs(30);
 /// The maximum number of attempts to save the checkpoint once shutdown has begun.
 const LAST_TRIES: u32 = 3;
 
@@ -83,9 +83,13 @@ pub(super) async fn save_acked_positions<S: CheckpointStore>(
                         );
                     }
                     status.set_checkpoint_problem(Some(text));
-                    sleep(RETRY).await;
+                    sleep(RETRY_DELAY).await;
                     if is_denied {
-                        let _ = timeout(LONGEST_RETRY.min(RETRY * (tries - 1)), wait_until_closed(&mut acked)).await;
+                        let _ = timeout(
+                            MAX_RETRY_DELAY.min(RETRY_DELAY * (tries - 1)),
+                            wait_until_closed(&mut acked),
+                        )
+                        .await;
                     }
                     ending |= acked.has_changed().is_err();
                 }

@@ -25,7 +25,7 @@ use super::producer::Producer;
 use super::request_limit;
 
 /// Interval between two checks of the producer. A broker has twice this time to answer.
-const LOOK: Duration = Duration::from_secs(2);
+const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// A large record is suspected of causing the stall if it is still unacknowledged after this many checks.
 const SUSPECT_AFTER: u32 = 5;
 
@@ -72,7 +72,7 @@ pub(crate) async fn watch_for_stalls(
 ) {
     let mut looks = 0_u32;
     loop {
-        sleep(LOOK).await;
+        sleep(CHECK_INTERVAL).await;
         let (mut stall, is_call_slow);
         {
             let Some(producer) = producer.upgrade() else { return };
@@ -130,7 +130,7 @@ pub(crate) async fn watch_for_stalls(
 /// Lets a stalled producer learn of a new leader within seconds, although the old one is frozen.
 pub(crate) async fn ask_each_broker_while_stalled(producer: Weak<Producer>) {
     loop {
-        sleep(LOOK).await;
+        sleep(CHECK_INTERVAL).await;
         let Some(producer) = producer.upgrade() else { return };
         let context = producer.context();
         let topic = context.lock_destinations().topics.first().map(ToString::to_string);
@@ -146,7 +146,7 @@ pub(crate) async fn ask_each_broker_while_stalled(producer: Weak<Producer>) {
 
 /// Queries the cluster for the reason why the producer waits. This call blocks.
 fn diagnose_wait_cause(kafka: &config::KafkaConfig, admin: &LazyKafkaAdmin, stall: Option<&Stall>) -> ClusterFinding {
-    let metadata = match reachability::fetch_cluster_metadata(kafka, LOOK * 2) {
+    let metadata = match reachability::fetch_cluster_metadata(kafka, CHECK_INTERVAL * 2) {
         Ok(metadata) => metadata,
         Err(reachability::UnreachableReason::NoAnswer(_)) => return ClusterFinding::NoAnswer,
         Err(reachability::UnreachableReason::Advertised(fault)) => return ClusterFinding::Answers(Some(fault)),

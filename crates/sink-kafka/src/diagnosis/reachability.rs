@@ -20,7 +20,7 @@ use tailpost_config as config;
 
 use crate::error::producer_creation_error;
 
-const CONNECT: Duration = Duration::from_secs(3);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// Timeout of the first metadata request. After it, the client's errors are checked for a refused connection.
 const FIRST_ATTEMPT: Duration = Duration::from_secs(2);
 /// The client reports the brokers that it knows this often.
@@ -128,5 +128,5 @@ fn check_advertised_addresses(mut advertised: Vec<String>, brokers: &str) -> Res
 
 fn accepts_tcp_connections(address: &str) -> bool {
     let mut addresses = address.to_socket_addrs().into_iter().flatten();
-    addresses.any(|address| TcpStream::connect_timeout(&address, CONNECT).is_ok())
+    addresses.any(|address| TcpStream::connect_timeout(&address, CONNECT_TIMEOUT).is_ok())
 }

@@ -25,7 +25,7 @@ use super::tls::start_tls;
 
 /// The time limit for each request that carries no records.
 pub(super) const QUESTION_TIMEOUT: Duration = Duration::from_secs(10);
-const KEEPALIVE: Duration = Duration::from_secs(60);
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(60);
 /// Enough for the metadata of 100,000 partitions.
 const LARGEST_ANSWER: u32 = 8 << 20;
 
@@ -139,7 +139,7 @@ impl BrokerConnection {
             host.trim_matches(['[', ']']),
             port.parse().map_err(ConnectionError::unreadable)?,
         );
-        let socket = Transport::connect_tcp_from(first, host, port, KEEPALIVE).await?;
+        let socket = Transport::connect_tcp_from(first, host, port, KEEPALIVE_INTERVAL).await?;
         let stream = match &settings.tls {
             None => Either::Left(socket),
             Some(properties) => Either::Right(start_tls(properties, host, socket).await?),

@@ -21,9 +21,9 @@ use super::machine::{Machine, Report};
 use super::messages::{Address, Answer, Code, Request, RequestBody};
 use super::settings::DirectSettings;
 use super::wire::ask;
-use crate::RETRY;
+use crate::RETRY_INTERVAL;
 use crate::client::SinkProducerContext;
-use crate::exactly_once::committing::TROUBLE;
+use crate::exactly_once::committing::SLOW_CALL_THRESHOLD;
 
 /// The state that the sink and the task share.
 pub(super) struct SharedMachine {
@@ -85,7 +85,7 @@ pub(super) async fn drive(
         reasons: HashMap::new(),
     };
     let mut exchanges = FuturesUnordered::new();
-    let mut looks = interval(RETRY);
+    let mut looks = interval(RETRY_INTERVAL);
     looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         let now = Instant::now();
@@ -279,7 +279,7 @@ impl Driver<'_> {
             .lock()
             .machine
             .waiting_since()
-            .filter(|since| now - *since >= TROUBLE);
+            .filter(|since| now - *since >= SLOW_CALL_THRESHOLD);
         match self
             .setback
             .as_ref()

@@ -34,7 +34,7 @@ use tokio_util::task::AbortOnDropHandle;
 use tracing::Instrument;
 
 use super::client::{DEFAULT_BATCH_SIZE, SinkProducerContext};
-use super::exactly_once::committing::{TROUBLE, TransactionCall};
+use super::exactly_once::committing::{SLOW_CALL_THRESHOLD, TransactionCall};
 use super::producer::ProducerSettings;
 use super::record_producer::{RecordProducer, TransactionTask};
 use super::request_limit::max_batch_bytes_in_request;
@@ -43,7 +43,7 @@ use super::topic_writer::TopicWriter;
 
 const USE_LIBRDKAFKA: &str = "remove `producer: direct` from the sink";
 /// Records wait this long only during a backlog. Otherwise the sink flushes them at once.
-const LINGER: Duration = Duration::from_millis(5);
+const BACKLOG_LINGER: Duration = Duration::from_millis(5);
 /// The records of a short transaction wait for its commit, so that all its partitions are added by one request.
 const LINGER_IN_TRANSACTION: Duration = Duration::from_millis(50);
 
@@ -69,7 +69,7 @@ impl DirectProducer {
             linger: settings.linger.unwrap_or(if sink.transactional {
                 LINGER_IN_TRANSACTION
             } else {
-                LINGER
+                BACKLOG_LINGER
             }),
             batch_bytes: batch_size.min(max_batch_bytes_in_request(client_limit, &sink.config, "")) as usize,
             request_bytes: DEFAULT_BATCH_SIZE as usize,
@@ -114,7 +114,7 @@ impl DirectProducer {
         let result = async move {
             let mut is_shown = false;
             loop {
-                if let Ok(result) = timeout(TROUBLE, &mut reached).await {
+                if let Ok(result) = timeout(SLOW_CALL_THRESHOLD, &mut reached).await {
                     if is_shown && result == Ok(Ok(())) {
                         context.end_slow_call();
                     }

@@ -18,7 +18,7 @@ use crate::client::transaction_timeout;
 use crate::compression::Codec;
 
 /// Azure drops a connection in silence after four idle minutes, and so do many firewalls a little later.
-const LONGEST_IDLE: Duration = Duration::from_secs(230);
+const MAX_IDLE: Duration = Duration::from_secs(230);
 
 pub(super) struct DirectSettings {
     brokers: BootstrapBrokers,
@@ -86,7 +86,7 @@ impl DirectSettings {
             answer_timeout: time("socket.timeout.ms").unwrap_or(Duration::from_secs(60)),
             longest_idle: match time("connections.max.idle.ms") {
                 Some(Duration::ZERO) => Duration::MAX,
-                given => given.unwrap_or(LONGEST_IDLE),
+                given => given.unwrap_or(MAX_IDLE),
             },
         }
     }

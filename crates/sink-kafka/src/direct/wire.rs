@@ -27,7 +27,7 @@ use crate::size::QUICK_TO_COMPRESS;
 const ALL_REPLICAS: i16 = -1;
 const TRANSACTION_COORDINATOR: i8 = 1;
 /// Bounds the pause that a broker can impose with one answer.
-const LONGEST_THROTTLE: Duration = Duration::from_secs(600);
+const MAX_THROTTLE: Duration = Duration::from_secs(600);
 
 pub(super) async fn ask(
     connection: &mut BrokerConnection,
@@ -164,7 +164,7 @@ fn read_write_results(response: ProduceResponse) -> Answer {
             )
         }));
     }
-    let throttle = Duration::from_millis(response.throttle_time_ms.try_into().unwrap_or(0)).min(LONGEST_THROTTLE);
+    let throttle = Duration::from_millis(response.throttle_time_ms.try_into().unwrap_or(0)).min(MAX_THROTTLE);
     Answer::Written {
         results,
         throttle,

@@ -30,9 +30,9 @@ use crate::topics::timestamps::now_ms;
 
 /// Minimum time that closing allows for aborting an open transaction. Without an abort, readers wait until the
 /// transaction times out.
-const ABORT: Duration = Duration::from_secs(2);
+const MIN_ABORT_TIMEOUT: Duration = Duration::from_secs(2);
 /// A transaction call that takes longer than this is shown as a problem in the status.
-pub(crate) const TROUBLE: Duration = Duration::from_secs(3);
+pub(crate) const SLOW_CALL_THRESHOLD: Duration = Duration::from_secs(3);
 
 /// The checkpoint topic, and the pipeline and source that the checkpoints belong to.
 #[derive(Debug, Clone)]
@@ -228,7 +228,7 @@ impl KafkaTransactionState {
     /// Aborts the open transaction, so that readers need not wait for its timeout. A running commit is not interrupted.
     pub(crate) async fn abort_open_transaction(&mut self, reports: &DeliveryReportQueue, deadline: Instant) {
         reports.lock_producer().stop_retrying_call();
-        let deadline = deadline.max(Instant::now() + ABORT);
+        let deadline = deadline.max(Instant::now() + MIN_ABORT_TIMEOUT);
         if let Some(RunningTransactionCall { call, task }) = &mut self.under_way {
             match (timeout_at(deadline, task).await, *call) {
                 (Ok(Ok(Ok(()))), TransactionCall::Commit { .. }) => self.open = false,

@@ -19,7 +19,7 @@ use tokio::time::sleep;
 
 use super::client::transaction_timeout;
 use super::direct::half_commit_warning;
-use super::{KafkaSink, RETRY};
+use super::{KafkaSink, RETRY_INTERVAL};
 
 impl ExactlyOnce for KafkaSink {
     fn fence_older_instances(&mut self) -> FenceFuture<'_> {
@@ -100,7 +100,7 @@ impl KafkaSink {
                 return Err(refusal);
             }
             context.set_wait_reason(Some(error.into_wait_reason_if_transient()?));
-            sleep(RETRY).await;
+            sleep(RETRY_INTERVAL).await;
         }
     }
 }

@@ -9,14 +9,14 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// The limit before the first late answer, and the highest one.
-const MOST_GROUPS: usize = 128;
+const MAX_GROUPS: usize = 128;
 /// An answer is late if it takes this much longer than one and a half round trips.
 const TOLERATED_DELAY: Duration = Duration::from_millis(4);
 /// A broker gets one group beyond its limit for each this many partitions that wait for it. Those groups add little to such a
 /// long wait, and keep the broker busy while this process is short of CPU time or batches a backlog.
 const WAITING_FOR_A_FURTHER_GROUP: usize = 8;
 /// After this time without an answer, the groups in flight no longer count. So stuck partitions do not hold up the others.
-const SILENCE: Duration = Duration::from_secs(2);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Counts the groups that one broker has in flight, and learns from their answers how many it should have.
 #[derive(Debug)]
@@ -43,7 +43,7 @@ pub(super) struct CountedGroup {
 impl GroupLimit {
     pub(super) fn new(now: Instant) -> Self {
         Self {
-            limit: MOST_GROUPS,
+            limit: MAX_GROUPS,
             in_flight: 0,
             round_trip: None,
             silent_since: now,
@@ -53,12 +53,12 @@ impl GroupLimit {
 
     /// Whether a further group may go while this many partitions wait for the broker.
     pub(super) fn has_room(&self, waiting: usize) -> bool {
-        self.in_flight < (self.limit + waiting / WAITING_FOR_A_FURTHER_GROUP).min(MOST_GROUPS)
+        self.in_flight < (self.limit + waiting / WAITING_FOR_A_FURTHER_GROUP).min(MAX_GROUPS)
     }
 
     /// Whether a further group may go, however late the answers are.
     pub(super) fn is_below_highest_limit(&self) -> bool {
-        self.in_flight < MOST_GROUPS
+        self.in_flight < MAX_GROUPS
     }
 
     pub(super) fn count_sent_group(&mut self, now: Instant) -> CountedGroup {
@@ -92,7 +92,7 @@ impl GroupLimit {
         self.round_trip = Some(round_trip);
         let prompt = round_trip + round_trip / 2 + TOLERATED_DELAY;
         self.limit = if took <= prompt {
-            (self.limit + 1).min(MOST_GROUPS)
+            (self.limit + 1).min(MAX_GROUPS)
         } else {
             let answered_in_time = group.place as f64 * prompt.div_duration_f64(took);
             self.limit.min(answered_in_time as usize).max(least)
@@ -101,12 +101,12 @@ impl GroupLimit {
 
     /// When the groups in flight stop counting, unless an answer comes.
     pub(super) fn silence_ends_at(&self) -> Instant {
-        self.silent_since + SILENCE
+        self.silent_since + ANSWER_TIMEOUT
     }
 
     pub(super) fn forget_groups_if_silent(&mut self, now: Instant) {
         if self.in_flight > 0 && now >= self.silence_ends_at() {
-            (self.limit, self.in_flight) = (MOST_GROUPS, 0);
+            (self.limit, self.in_flight) = (MAX_GROUPS, 0);
             self.silences += 1;
         }
     }
@@ -196,14 +196,14 @@ mod tests {
     fn groups_without_an_answer_stop_counting_and_their_late_answers_make_no_room() {
         let now = Instant::now();
         let (mut limit, stuck) = full_limit(now);
-        limit.forget_groups_if_silent(now + SILENCE - MS);
+        limit.forget_groups_if_silent(now + ANSWER_TIMEOUT - MS);
         assert!(!limit.has_room(0));
-        limit.forget_groups_if_silent(now + SILENCE);
-        for _ in 0..MOST_GROUPS {
+        limit.forget_groups_if_silent(now + ANSWER_TIMEOUT);
+        for _ in 0..MAX_GROUPS {
             assert!(limit.has_room(0));
-            limit.count_sent_group(now + SILENCE);
+            limit.count_sent_group(now + ANSWER_TIMEOUT);
         }
-        limit.count_answer(stuck[0], 1, now + SILENCE);
+        limit.count_answer(stuck[0], 1, now + ANSWER_TIMEOUT);
         assert!(!limit.is_below_highest_limit());
     }
 }

@@ -16,7 +16,7 @@ use crate::producer::Producer;
 
 /// Time limit of a flush, which otherwise lasts until all records are acknowledged. After it, the records of a new
 /// backlog can linger.
-const LONGEST: Duration = Duration::from_millis(5);
+const FLUSH_TIMEOUT: Duration = Duration::from_millis(5);
 
 const NOTHING: u8 = 0;
 const FLUSHING: u8 = 1;
@@ -39,7 +39,7 @@ impl FlushTrigger {
             // This thread may be the last owner of the producer. Dropping a producer blocks, which is allowed here.
             while state.swap(FLUSHING, Ordering::AcqRel) == AGAIN {
                 // The flush may time out, because it only has to start the sending.
-                let _ = flush(&**producer, LONGEST);
+                let _ = flush(&**producer, FLUSH_TIMEOUT);
                 if state
                     .compare_exchange(FLUSHING, NOTHING, Ordering::AcqRel, Ordering::Acquire)
                     .is_ok()

@@ -33,7 +33,7 @@ use crate::topic_writer::TopicWriter;
 /// librdkafka sends a partition's next request only while fewer records than this are in flight.
 const FULL_PIPELINE: usize = 5;
 /// Records wait no longer than this for their commit, because a longer wait would look like a stall.
-const LONGEST_WAIT_FOR_COMMIT: Duration = Duration::from_secs(1);
+const MAX_WAIT_FOR_COMMIT: Duration = Duration::from_secs(1);
 
 /// The queues of all partitions that a sink uses. The in-flight window bounds their records.
 pub(super) struct PartitionQueues {
@@ -154,7 +154,7 @@ impl PartitionQueues {
             .records
             .push((take_record_with_partition(record, partition), opaque));
         if self.transaction == Some(TransactionRecords::NoneYet) {
-            self.transaction = Some(TransactionRecords::HeldUntil(Instant::now() + LONGEST_WAIT_FOR_COMMIT));
+            self.transaction = Some(TransactionRecords::HeldUntil(Instant::now() + MAX_WAIT_FOR_COMMIT));
         }
         self.join_line_if_ready(index);
         Ok(())

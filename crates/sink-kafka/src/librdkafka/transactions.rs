@@ -11,7 +11,7 @@ use rdkafka::producer::Producer as _;
 use tailpost_clients::kafka::transaction;
 use tailpost_clients::kafka::transaction::{TransactionError, TransactionErrorKind};
 
-use crate::exactly_once::committing::{TROUBLE, TransactionCall};
+use crate::exactly_once::committing::{SLOW_CALL_THRESHOLD, TransactionCall};
 use crate::producer::Producer;
 
 /// Retries the call until its outcome is known, `is_over` is set or `patience` has elapsed.
@@ -29,8 +29,8 @@ pub(super) fn call_and_begin_next(
         patience,
         |timeout| try_call(call, producer, timeout),
         |error, waited| {
-            is_shown |=
-                waited >= TROUBLE && context.show_slow_call(call.still_waiting_text(transactional_id, error.code))
+            is_shown |= waited >= SLOW_CALL_THRESHOLD
+                && context.show_slow_call(call.still_waiting_text(transactional_id, error.code))
         },
     )?;
     if is_shown {

@@ -10,10 +10,10 @@ use tailpost_clients::kafka::native::describe::check_partition_leaders_ready;
 use tailpost_config as config;
 use tailpost_core::delivery::{DeliveryError, DeliveryErrorKind, RecordFault};
 
-/// How long to wait for a topic's partitions: `ONLINE` after the last sign that they are being opened, and `OPENING` in
+/// How long to wait for a topic's partitions: `PROGRESS_TIMEOUT` after the last sign that they are being opened, and `OPENING_TIMEOUT` in
 /// total.
-const ONLINE: Duration = Duration::from_secs(10);
-const OPENING: Duration = Duration::from_secs(30);
+const PROGRESS_TIMEOUT: Duration = Duration::from_secs(10);
+const OPENING_TIMEOUT: Duration = Duration::from_secs(30);
 const ONLINE_WAIT: Duration = Duration::from_millis(20);
 
 /// Creates a topic for events or dead letters, unless it exists already. Returns `size_limit`, or `None` if the topic
@@ -98,8 +98,8 @@ struct PartitionsOnlineDeadline {
 impl PartitionsOnlineDeadline {
     fn new(now: Instant) -> Self {
         Self {
-            until: now + ONLINE,
-            at_most: now + OPENING,
+            until: now + PROGRESS_TIMEOUT,
+            at_most: now + OPENING_TIMEOUT,
         }
     }
 
@@ -110,7 +110,7 @@ impl PartitionsOnlineDeadline {
 
     fn extend_if_being_created(&mut self, now: Instant, is_being_made: bool) {
         if is_being_made {
-            self.until = (now + ONLINE).min(self.at_most);
+            self.until = (now + PROGRESS_TIMEOUT).min(self.at_most);
         }
     }
 }

@@ -10,7 +10,9 @@ use std::time::{Duration, Instant};
 use rdkafka::error::RDKafkaErrorCode as Code;
 use rdkafka::metadata::Metadata;
 use rdkafka::producer::Producer as _;
-use tailpost_clients::kafka::metadata::{REQUEST, TopicPartitions, contains_topic, first_broker_id, unavailable_error};
+use tailpost_clients::kafka::metadata::{
+    REQUEST_TIMEOUT, TopicPartitions, contains_topic, first_broker_id, unavailable_error,
+};
 use tailpost_clients::kafka::native::creation::TopicCreationMode;
 use tailpost_clients::kafka::native::describe::{
     request_broker_settings, request_topic_partitions, request_topic_settings,
@@ -28,9 +30,9 @@ use crate::producer::SharedProducer;
 use crate::request_limit::find_request_size_limit;
 
 /// How long a topic may take to appear if tailpost or the broker creates it.
-const CREATION: Duration = Duration::from_secs(2);
+const CREATION_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long the brokers may take to learn of a topic that the application created just before its event.
-const SPREADING: Duration = Duration::from_secs(1);
+const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(1);
 const ASK_AGAIN: Duration = Duration::from_millis(50);
 /// How long the broker's own settings serve further look-ups.
 const BROKER_FACTS_VALID: Duration = Duration::from_secs(5);
@@ -157,8 +159,8 @@ impl TopicLookup {
             let patience = match code {
                 Code::TopicAuthorizationFailed | Code::InvalidTopic => Duration::ZERO,
                 _ if self.was_missing && !is_created => Duration::ZERO,
-                _ if is_created || self.fetch_broker_settings(broker).may_create_topics => CREATION,
-                _ => SPREADING.saturating_sub(self.record_age),
+                _ if is_created || self.fetch_broker_settings(broker).may_create_topics => CREATION_TIMEOUT,
+                _ => PROPAGATION_TIMEOUT.saturating_sub(self.record_age),
             };
             if missing_since.get_or_insert_with(Instant::now).elapsed() >= patience {
                 return Ok((broker, Err(self.unusable_topic_error(&self.needed, code))));
@@ -170,7 +172,7 @@ impl TopicLookup {
     /// Asking for one topic creates it, if the broker creates topics automatically.
     fn fetch_metadata_and_broker_id(&self, topic: Option<&str>) -> Result<(Metadata, i32), KafkaLookupError> {
         let bootstrap = &self.producer.context().bootstrap;
-        let answer = bootstrap.fetch_metadata(self.producer.client(), topic, REQUEST);
+        let answer = bootstrap.fetch_metadata(self.producer.client(), topic, REQUEST_TIMEOUT);
         let metadata = answer.map_err(|error| match error.rdkafka_error_code() {
             Some(Code::OperationTimedOut | Code::BrokerTransportFailure | Code::AllBrokersDown) => {
                 KafkaLookupError::no_answer(bootstrap.brokers())

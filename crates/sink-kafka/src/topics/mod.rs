@@ -1,7 +1,7 @@
 //! Keeps what the sink knows of its topics, and decides which topics to look up together.
 //!
 //! A record is rejected only by current facts, because an operator may have created its topic or raised a limit. Facts
-//! are current until the relay runs out of events, and for [`CURRENT`] at most. So a backlog needs few look-ups, however
+//! are current until the relay runs out of events, and for [`MAX_LOOKUP_AGE`] at most. So a backlog needs few look-ups, however
 //! many bad events it has.
 
 pub(crate) mod creation;
@@ -27,20 +27,20 @@ use tailpost_core::record::Record;
 use timestamps::now_ms;
 use tokio::task::JoinHandle;
 
-use super::RETRY;
+use super::RETRY_INTERVAL;
 use super::client::configured_client_property;
 use super::producer::SharedProducer;
 use super::topic_writer::TopicWriter;
 
-const CURRENT: Duration = Duration::from_secs(2);
+const MAX_LOOKUP_AGE: Duration = Duration::from_secs(2);
 /// A topic is looked up again after this time, for added partitions and changed settings. `client_conf` can shorten it.
 const REFRESH_MS: i64 = 5 * 60_000;
 /// How long the facts of a topic wait for its first record.
 const UNUSED_VALID: Duration = Duration::from_secs(60);
 /// The most topics in one look-up, beside the needed one. Each makes the answer about 3 kB larger.
-const MOST_AT_ONCE: usize = 500;
+const MAX_AT_ONCE: usize = 500;
 /// The most missing topics to remember.
-const MOST_MISSING: usize = 10_000;
+const MAX_MISSING: usize = 10_000;
 
 /// The names of the topics that the last session wrote to. The next session looks them up together. It does not keep
 /// their limits, because a changed limit may have ended that session.
@@ -163,7 +163,7 @@ impl TopicCatalog {
             .as_ref()
             .is_some_and(|needed| needed.task.is_none() && is_new(&needed.name))
         {
-            while self.wanted.len() < MOST_AT_ONCE
+            while self.wanted.len() < MAX_AT_ONCE
                 && let Some(name) = upcoming.next()
             {
                 self.wanted.extend(Some(name).filter(is_new));
@@ -210,7 +210,7 @@ impl TopicCatalog {
                     .context()
                     .set_wait_reason(Some(error.into_wait_reason_if_transient()?));
                 self.needed = Some(NeededTopic {
-                    delay: RETRY,
+                    delay: RETRY_INTERVAL,
                     task: None,
                     ..needed
                 });
@@ -233,7 +233,7 @@ impl TopicCatalog {
             .drain()
             .chain(remembered.extract_if(|_| true))
             .chain(outdated);
-        let others: HashSet<_> = all.filter(|name| *name != needed.name).take(MOST_AT_ONCE).collect();
+        let others: HashSet<_> = all.filter(|name| *name != needed.name).take(MAX_AT_ONCE).collect();
         // A look-up that fails must not lose them.
         self.wanted.clone_from(&others);
         TopicLookup {
@@ -254,7 +254,7 @@ impl TopicCatalog {
     fn store_lookup_results(&mut self, needed: Arc<str>, results: LookupResults) -> Result<(), DeliveryError> {
         self.wanted.clear();
         self.broker = results.broker;
-        if self.missing.len() >= MOST_MISSING {
+        if self.missing.len() >= MAX_MISSING {
             self.missing.clear();
         }
         for (name, answer) in results.others {
@@ -310,7 +310,7 @@ impl TopicCatalog {
 
 /// A look-up that was made while this record waited always counts, however long its other checks take.
 fn is_topic_lookup_current(read_at: Instant, idle_at: Instant, waiting_since: Option<Instant>, now: Instant) -> bool {
-    read_at > idle_at && waiting_since.unwrap_or(now).saturating_duration_since(read_at) < CURRENT
+    read_at > idle_at && waiting_since.unwrap_or(now).saturating_duration_since(read_at) < MAX_LOOKUP_AGE
 }
 
 impl KnownTopic {

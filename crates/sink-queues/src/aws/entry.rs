@@ -11,7 +11,7 @@ use super::attributes::{Attribute, MessageAttributes, as_xml_safe_text};
 use crate::message::{dedup_id, event_id, printable_or_hashed_id};
 
 /// The longest group id and deduplication id.
-const LONGEST_ID: usize = 128;
+const MAX_ID: usize = 128;
 
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct AwsEntry<'a> {
@@ -36,7 +36,7 @@ impl<'a> AwsEntry<'a> {
         let (body, encoding) = encode_body(record.value.as_deref().unwrap_or_default());
         let fifo = is_fifo(&record.topic).then(|| FifoIds {
             group: message_group_id(record),
-            deduplication: dedup_id(&config.id_prefix, record, LONGEST_ID),
+            deduplication: dedup_id(&config.id_prefix, record, MAX_ID),
         });
         Self {
             body,
@@ -80,7 +80,7 @@ fn message_group_id(record: &Record) -> String {
         Some(OrderingKey::Source) => &b"tailpost"[..],
         Some(OrderingKey::Unordered) | None => event_id(record).as_bytes(),
     };
-    printable_or_hashed_id(group, LONGEST_ID)
+    printable_or_hashed_id(group, MAX_ID)
 }
 
 #[cfg(test)]

@@ -25,7 +25,7 @@ use super::awaited_topics::AwaitedTopics;
 use super::shared_connection::SharedConnection;
 
 /// The most queue URLs to remember.
-const MOST_URLS: usize = 10_000;
+const MAX_URLS: usize = 10_000;
 /// An application that keeps inventing header names must not fill the memory or the log.
 const MAX_REPORTED_HEADERS: usize = 100;
 
@@ -204,7 +204,7 @@ impl AwsSender {
             }
             (found, _) => found?,
         };
-        if urls.len() >= MOST_URLS {
+        if urls.len() >= MAX_URLS {
             urls.clear();
         }
         urls.insert(Arc::clone(queue), url.clone());

@@ -24,7 +24,7 @@ use super::{build_headers, no_stream_error_text, refuse_invalid_subject, too_lar
 use crate::shared_connection::{ConnectionLease, SharedConnection};
 
 /// A subject that only a plain subscriber listens to gets no answer at all. After this time, its stream is looked up.
-const SILENCE: Duration = Duration::from_secs(2);
+const STREAM_CHECK_DELAY: Duration = Duration::from_secs(2);
 /// The bytes that a stream in files needs for a message, beside its subject, headers and payload.
 const STORED_BYTES: usize = 34;
 
@@ -70,7 +70,7 @@ impl TargetClient for JetstreamClient {
             } else {
                 self.publish_job(&connection, job, &mut answers, &mut lookups).await;
             }
-            self.refresh_ordered_batch_support(SILENCE).await;
+            self.refresh_ordered_batch_support(STREAM_CHECK_DELAY).await;
         };
         let failure = tokio::select! {
             biased; // answers that have arrived count, even if the connection failed after them
@@ -154,7 +154,7 @@ impl JetstreamClient {
             turn.remember_ids_and_find_duplicate(job);
             turn.start_in_order(self.prepare_requests(connection, job, headers))
         };
-        let silent_at = Instant::now() + SILENCE.min(self.attempt_timeout / 3);
+        let silent_at = Instant::now() + STREAM_CHECK_DELAY.min(self.attempt_timeout / 3);
         let _ = timeout_at(silent_at, async {
             while let Some((at, answer)) = waiting.next().await {
                 answers[at] = Some(answer);

@@ -23,8 +23,8 @@ pub(crate) use self::core::CoreNatsClient;
 use super::message::{dedup_id, header_text};
 
 /// The server closes a connection whose command line is longer than 4 KiB.
-const LONGEST_SUBJECT: usize = 1024;
-const LONGEST_ID: usize = 1024;
+const MAX_SUBJECT: usize = 1024;
+const MAX_ID: usize = 1024;
 
 /// Leaves out headers whose name NATS does not allow. An event's own `Nats-` headers are left out too, because they
 /// would be commands to the server, such as one that empties the stream.
@@ -42,7 +42,7 @@ pub fn build_headers(config: &NatsConfig, record: &Record) -> HeaderMap {
             headers.append(name, HeaderValue::from_lossy(&header_text(value)));
         }
     }
-    let id = dedup_id(&config.id_prefix, record, LONGEST_ID);
+    let id = dedup_id(&config.id_prefix, record, MAX_ID);
     headers.insert(NATS_MESSAGE_ID, HeaderValue::from_lossy(&id));
     if let Some(stream) = &config.stream {
         headers.insert(NATS_EXPECTED_STREAM, HeaderValue::from_lossy(stream));
@@ -69,13 +69,13 @@ fn no_stream_error_text(name: &str, subject: &str) -> String {
 /// Refuses a subject that a publisher may not use. Subjects that begin with `$` are the server's own API.
 fn refuse_invalid_subject(subject: &str) -> Option<DeliveryVerdict> {
     let is_token = |token: &str| !["", "*", ">"].contains(&token);
-    let is_sound = subject.len() <= LONGEST_SUBJECT
+    let is_sound = subject.len() <= MAX_SUBJECT
         && !subject.starts_with('$')
         && !subject.contains(|c: char| c.is_whitespace() || c.is_control())
         && subject.split('.').all(is_token);
     let why = || {
         format!(
-            "the event's subject is not valid in NATS: expected words that dots separate, at most {LONGEST_SUBJECT} \
+            "the event's subject is not valid in NATS: expected words that dots separate, at most {MAX_SUBJECT} \
              bytes, without spaces, wildcards or a leading `$`"
         )
     };

@@ -13,7 +13,7 @@ use super::no_stream_error_text;
 use super::runs::{choose_ordered_batch_method, is_too_old_for_ordered_batches};
 
 /// The most streams that are checked for one template.
-const MOST_STREAMS: usize = 100;
+const MAX_STREAMS: usize = 100;
 
 pub(crate) async fn check_nats_sink(
     config: &NatsConfig,
@@ -73,7 +73,7 @@ pub(crate) async fn check_nats_sink(
                     found
                         .into_iter()
                         .filter(|stream| !is_kv_or_object_store_stream(stream))
-                        .take(MOST_STREAMS),
+                        .take(MAX_STREAMS),
                 ),
                 Err(error) => findings.push(Finding::warning(
                     format!("subject {pattern}"),

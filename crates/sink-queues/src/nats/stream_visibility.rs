@@ -4,7 +4,7 @@ use std::collections::HashSet;
 use std::sync::Arc;
 
 /// The most subjects that are looked up for this.
-const MOST_SAMPLES: usize = 64;
+const MAX_SAMPLES: usize = 64;
 
 #[derive(Debug, Default)]
 pub(super) struct StreamVisibility {
@@ -17,7 +17,7 @@ pub(super) struct StreamVisibility {
 impl StreamVisibility {
     /// Whether to look up this subject, which a stream has just acknowledged.
     pub(super) fn try_sample_subject_for_lookup(&mut self, subject: &Arc<str>) -> bool {
-        !self.is_settled && self.sampled.len() < MOST_SAMPLES && self.sampled.insert(Arc::clone(subject))
+        !self.is_settled && self.sampled.len() < MAX_SAMPLES && self.sampled.insert(Arc::clone(subject))
     }
 
     /// `is_found` is `None` if the look-up has failed.

@@ -12,11 +12,11 @@ use tailpost_sink::standard_headers::{CloudEventsBinding, alias_headers, with_jo
 
 use crate::message::header_text;
 
-const MOST_REQUEST_BYTES: usize = 10_000_000;
-const MOST_ATTRIBUTES: usize = 100;
-const LONGEST_NAME: usize = 256;
+const MAX_REQUEST_BYTES: usize = 10_000_000;
+const MAX_ATTRIBUTES: usize = 100;
+const MAX_NAME: usize = 256;
 /// For an attribute's value, and for an ordering key.
-const LONGEST_VALUE: usize = 1024;
+const MAX_VALUE: usize = 1024;
 /// Google's own clients carry a trace in these. It refuses other names that begin with `goog`.
 const TRACE_ATTRIBUTES: [&str; 2] = ["googclient_traceparent", "googclient_tracestate"];
 
@@ -43,9 +43,9 @@ pub(super) fn build_publish_request<'a>(records: impl Iterator<Item = &'a Record
     let messages = records.map(build_message).collect::<Result<_, _>>()?;
     // Texts can always be written as JSON.
     let body = serde_json::to_vec(&PublishRequest { messages }).unwrap_or_default();
-    if body.len() > MOST_REQUEST_BYTES {
+    if body.len() > MAX_REQUEST_BYTES {
         let why = format!(
-            "the message has {} bytes in Base64 and JSON, and Pub/Sub takes at most {MOST_REQUEST_BYTES}",
+            "the message has {} bytes in Base64 and JSON, and Pub/Sub takes at most {MAX_REQUEST_BYTES}",
             body.len()
         );
         return reject(RecordFault::TooLarge, why);
@@ -88,7 +88,7 @@ fn build_attributes(record: &Record) -> BTreeMap<Cow<'_, str>, Cow<'_, str>> {
     }
     let aliases = alias_headers(&with_joined_trace_lists(&record.headers), CloudEventsBinding::Pubsub);
     // The service would refuse the whole message for an alias too many.
-    if attributes.len() + aliases.len() <= MOST_ATTRIBUTES {
+    if attributes.len() + aliases.len() <= MAX_ATTRIBUTES {
         for Header { name, value } in aliases {
             let value = value.unwrap_or_default();
             let text = std::str::from_utf8(&value).map_or_else(|_| header_text(&value), Cow::Borrowed);
@@ -104,7 +104,7 @@ fn ordering_key_text(key: &OrderingKey) -> Option<Cow<'_, str>> {
         OrderingKey::Unordered => None,
         OrderingKey::Source => Some("tailpost".into()),
         OrderingKey::Key(key) => Some(match std::str::from_utf8(key) {
-            Ok(text) if (1..=LONGEST_VALUE).contains(&text.len()) => text.into(),
+            Ok(text) if (1..=MAX_VALUE).contains(&text.len()) => text.into(),
             _ => reqsign_core::hash::hex_sha256(key).into(),
         }),
     }
@@ -112,9 +112,9 @@ fn ordering_key_text(key: &OrderingKey) -> Option<Cow<'_, str>> {
 
 fn find_broken_limit(message: &PubsubMessage<'_>) -> Option<String> {
     let count = message.attributes.len();
-    if count > MOST_ATTRIBUTES {
+    if count > MAX_ATTRIBUTES {
         return Some(format!(
-            "the event has {count} headers, and Pub/Sub takes at most {MOST_ATTRIBUTES}"
+            "the event has {count} headers, and Pub/Sub takes at most {MAX_ATTRIBUTES}"
         ));
     }
     if count == 0 && message.data.is_empty() {
@@ -122,15 +122,15 @@ fn find_broken_limit(message: &PubsubMessage<'_>) -> Option<String> {
     }
     message.attributes.iter().find_map(|(name, value)| {
         let is_reserved = name.get(..4).is_some_and(|start| start.eq_ignore_ascii_case("goog")) && !TRACE_ATTRIBUTES.contains(&&**name);
-        if is_reserved || !(1..=LONGEST_NAME).contains(&name.len()) {
+        if is_reserved || !(1..=MAX_NAME).contains(&name.len()) {
             return Some(format!(
-                "a header's name is not valid in Pub/Sub: expected 1 to {LONGEST_NAME} bytes that do not begin with `goog`, \
+                "a header's name is not valid in Pub/Sub: expected 1 to {MAX_NAME} bytes that do not begin with `goog`, \
                  or one of {}",
                 TRACE_ATTRIBUTES.join(" and ")
             ));
         }
         let (name, bytes) = (name.escape_debug(), value.len());
-        (bytes > LONGEST_VALUE).then(|| format!("the header `{name}` has {bytes} bytes, and Pub/Sub takes at most {LONGEST_VALUE}"))
+        (bytes > MAX_VALUE).then(|| format!("the header `{name}` has {bytes} bytes, and Pub/Sub takes at most {MAX_VALUE}"))
     })
 }
 
@@ -177,7 +177,7 @@ mod tests {
     #[test]
     fn headers_are_taken_up_to_each_limit_and_rejected_beyond_it() {
         let named = |names: &[String]| request(&Vec::from_iter(names.iter().map(|name| (&**name, Some(&b""[..])))));
-        let numbers = Vec::from_iter((0..=MOST_ATTRIBUTES).map(|number| number.to_string()));
+        let numbers = Vec::from_iter((0..=MAX_ATTRIBUTES).map(|number| number.to_string()));
         assert!(named(&numbers[1..]).is_ok() && named(&["n".repeat(256), "gooé".into()]).is_ok());
         assert!(named(&["googclient_traceparent".into(), "googclient_tracestate".into()]).is_ok());
         assert!(named(&numbers).unwrap_err().contains("101 headers"));

@@ -11,7 +11,7 @@ use super::api::{PubsubApi, topic_path};
 use super::errors::{CallError, PubsubErrorCause};
 
 const PUBLISH: &str = "pubsub.topics.publish";
-const MOST_SUBSCRIPTIONS: usize = 20;
+const MAX_SUBSCRIPTIONS: usize = 20;
 
 pub(crate) async fn check_pubsub_sink(
     config: &PubsubConfig,
@@ -155,7 +155,7 @@ pub(super) async fn find_readers(
 
 /// False if one of them cannot be read.
 async fn are_all_unordered(api: &PubsubApi, subscriptions: &[&str]) -> bool {
-    for name in subscriptions.iter().take(MOST_SUBSCRIPTIONS) {
+    for name in subscriptions.iter().take(MAX_SUBSCRIPTIONS) {
         if !api
             .call(name, None)
             .await
@@ -164,7 +164,7 @@ async fn are_all_unordered(api: &PubsubApi, subscriptions: &[&str]) -> bool {
             return false;
         }
     }
-    subscriptions.len() <= MOST_SUBSCRIPTIONS
+    subscriptions.len() <= MAX_SUBSCRIPTIONS
 }
 
 #[cfg(test)]

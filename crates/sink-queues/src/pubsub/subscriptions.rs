@@ -16,7 +16,7 @@ use super::preflight::find_readers;
 /// Each look uses the project's quota for administrative calls.
 const LOOK_EVERY: Duration = Duration::from_secs(300);
 /// The most topics to look at in that time.
-const MOST_TOPICS: usize = 10_000;
+const MAX_TOPICS: usize = 10_000;
 
 /// For each topic, the time of the last look.
 #[derive(Debug, Default)]
@@ -53,7 +53,7 @@ impl SubscriptionWatch {
             return false;
         }
         looks.retain(|_, time| is_recent(time));
-        looks.len() < MOST_TOPICS && looks.insert(topic.to_owned(), Instant::now()).is_none()
+        looks.len() < MAX_TOPICS && looks.insert(topic.to_owned(), Instant::now()).is_none()
     }
 }
 

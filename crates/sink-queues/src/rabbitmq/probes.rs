@@ -13,8 +13,8 @@ use tokio::time::Instant;
 use crate::message::event_id;
 
 /// Another event takes over from a probe that was not sent for this long. The probe may have been given up.
-const SILENCE: Duration = Duration::from_secs(120);
-const MOST_TOPICS: usize = 10_000;
+const PROBE_IDLE_TIMEOUT: Duration = Duration::from_secs(120);
+const MAX_TOPICS: usize = 10_000;
 
 /// The probe of each topic with a rejected message.
 #[derive(Debug, Default)]
@@ -35,12 +35,14 @@ impl RejectedTopicProbes {
     /// Whether the record's retry must wait for another event. A smaller record may fit where the probe never does.
     pub(super) fn must_delay_retry(&self, record: &Record) -> bool {
         self.0.get(&record.topic).is_some_and(|probe| {
-            probe.id != event_id(record) && probe.bytes <= value_len(record) && probe.rejected_at.elapsed() < SILENCE
+            probe.id != event_id(record)
+                && probe.bytes <= value_len(record)
+                && probe.rejected_at.elapsed() < PROBE_IDLE_TIMEOUT
         })
     }
 
     pub(super) fn note_rejected_record(&mut self, record: &Record) {
-        if self.0.len() >= MOST_TOPICS {
+        if self.0.len() >= MAX_TOPICS {
             self.0.clear();
         }
         if !self.must_delay_retry(record) {

@@ -8,7 +8,7 @@ use tailpost_core::delivery::{DeliveryError, DeliveryErrorKind, RecordFault};
 use tailpost_core::record::Record;
 
 /// The default of `proto-max-bulk-len`.
-const LONGEST_TEXT: usize = 512 << 20;
+const MAX_TEXT: usize = 512 << 20;
 /// Debezium Server's stand-in for a missing key or value in a compact entry.
 pub const ABSENT: &[u8] = b"default";
 
@@ -69,7 +69,7 @@ pub(super) fn trim_strategy_and_threshold(trim: RedisTrim) -> (&'static str, u64
 /// The size limit for a record on this server. The server closes a connection that sends a longer text.
 pub(super) async fn fetch_size_limit(connection: &mut RedisConnection) -> Result<usize, RedisFailure> {
     let limit = connection.fetch_setting("proto-max-bulk-len").await?;
-    Ok(limit.and_then(|limit| limit.parse().ok()).unwrap_or(LONGEST_TEXT))
+    Ok(limit.and_then(|limit| limit.parse().ok()).unwrap_or(MAX_TEXT))
 }
 
 pub(super) fn check_record_size(record: &Record, limit: usize) -> Result<(), DeliveryError> {

@@ -30,9 +30,9 @@ use super::trim::StreamsToTrim;
 use super::writer::{RedisCommit, RedisWriter, WriterRequest, WriterResponder};
 
 /// The size at which a transaction is committed. Redis does nothing else while it runs one.
-const MOST_BYTES: usize = 4 << 20;
+const MAX_BYTES: usize = 4 << 20;
 /// The most streams whose type is remembered.
-const MOST_KNOWN: usize = 100_000;
+const MAX_KNOWN: usize = 100_000;
 
 /// The settings from which the sink is created.
 #[derive(Debug)]
@@ -41,7 +41,7 @@ pub struct RedisTransactionParts {
     pub(super) streams_to_trim: StreamsToTrim,
     pub(super) checkpoint: RedisCheckpoint,
     /// The most records and dead letters in one transaction.
-    most_records: usize,
+    max_records: usize,
     checkpoint_owner: CheckpointOwner,
 }
 
@@ -52,7 +52,7 @@ impl RedisTransactionParts {
             streams_to_trim: StreamsToTrim::for_pipeline(pipeline),
             checkpoint: RedisCheckpoint::new(config, &pipeline.name),
             // Transactions cannot overlap, so one transaction takes the place of all concurrent batches.
-            most_records: sending.batch_size.saturating_mul(sending.concurrency),
+            max_records: sending.batch_size.saturating_mul(sending.concurrency),
             checkpoint_owner: CheckpointOwner::from_pipeline(pipeline),
         }
     }
@@ -111,7 +111,7 @@ impl RedisExactlyOnceSink {
 
     /// Whether the open transaction can take this. If the answer needs Redis, a lookup is started.
     fn check_transaction_can_take_record(&mut self, outgoing: &OutgoingRecord) -> Result<(), ReturnReason> {
-        if self.open.count >= self.parts.most_records || self.open.bytes >= MOST_BYTES {
+        if self.open.count >= self.parts.max_records || self.open.bytes >= MAX_BYTES {
             return Err(ReturnReason::CommitFirst);
         }
         let OutgoingRecord::Record(record) = outgoing else {
@@ -181,7 +181,7 @@ impl Sink for RedisExactlyOnceSink {
         let answer = (&mut awaited.answer).await;
         let topic = self.awaited.take().and_then(|awaited| awaited.topic);
         answer.map_err(|_| DeliveryError::unavailable("the connection to Redis is closed".to_owned()))??;
-        if self.known.len() >= MOST_KNOWN {
+        if self.known.len() >= MAX_KNOWN {
             self.known.clear();
         }
         self.known.extend(topic);

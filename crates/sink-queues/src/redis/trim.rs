@@ -9,7 +9,7 @@ use tailpost_core::delivery::DeliveryError;
 
 use super::entry;
 
-const MOST_TOPICS: usize = 10_000;
+const MAX_TOPICS: usize = 10_000;
 
 /// The topics that the pipeline file names, and those that have got events. All sessions share them.
 #[derive(Debug, Clone)]
@@ -28,7 +28,7 @@ impl StreamsToTrim {
     pub(super) fn remember_topics<'a>(&self, topics: impl IntoIterator<Item = &'a Arc<str>>) {
         if let Some(known) = &self.0 {
             let mut known = known.lock().unwrap_or_else(PoisonError::into_inner);
-            if known.len() < MOST_TOPICS {
+            if known.len() < MAX_TOPICS {
                 known.extend(topics.into_iter().cloned());
             }
         }

@@ -26,7 +26,7 @@ use super::transactions::RedisTransactionParts;
 use super::trim::check_server_supports_max_age;
 
 /// How long Redis may take for one step, including the wait for its replicas.
-const STEP: Duration = Duration::from_secs(30);
+const STEP_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Receives the result of a request.
 pub(super) type WriterResponder = oneshot::Sender<Result<(), DeliveryError>>;
@@ -248,9 +248,9 @@ fn taken_over_error() -> DeliveryError {
 }
 
 async fn with_timeout<T>(step: impl Future<Output = Result<T, DeliveryError>>) -> Result<T, DeliveryError> {
-    timeout(STEP, step).await.unwrap_or_else(|_| {
+    timeout(STEP_TIMEOUT, step).await.unwrap_or_else(|_| {
         let text = format!(
-            "Redis did not answer within {STEP:?}, expected an answer. Remedy: find out why the server is slow"
+            "Redis did not answer within {STEP_TIMEOUT:?}, expected an answer. Remedy: find out why the server is slow"
         );
         Err(DeliveryError::unavailable(text))
     })

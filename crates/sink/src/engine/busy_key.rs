@@ -10,9 +10,9 @@ use tokio::time::Instant;
 use super::ordering_queues::OrderingQueues;
 
 const LOOK_EVERY: Duration = Duration::from_millis(500);
-/// A key is busy if this many of its events wait, and the first of them has waited for [`LEAST_WAIT`].
-const LEAST_EVENTS: usize = 50;
-const LEAST_WAIT: Duration = Duration::from_secs(1);
+/// A key is busy if this many of its events wait, and the first of them has waited for [`MIN_WAIT`].
+const MIN_EVENTS: usize = 50;
+const MIN_WAIT: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Default)]
 pub(super) struct BusyKeyDetector {
@@ -46,7 +46,7 @@ fn find_busy_key(queues: &OrderingQueues, now: Instant) -> Option<BusyKey> {
         .key
         .clone()
         .filter(|key| first.ordering_key() == OrderingKey::Key(key.clone()));
-    (events >= LEAST_EVENTS && now >= first.received + LEAST_WAIT).then(|| BusyKey {
+    (events >= MIN_EVENTS && now >= first.received + MIN_WAIT).then(|| BusyKey {
         key: key.as_deref().map(one_line_excerpt),
         waiting_events: events as u64,
     })

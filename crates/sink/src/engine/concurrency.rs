@@ -7,7 +7,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// After a sign of overload, the limit does not grow for this long.
-const CAUTION: Duration = Duration::from_secs(30);
+const OVERLOAD_COOLDOWN: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Clone, Copy)]
 pub struct ConcurrencyLimit {
@@ -33,7 +33,7 @@ impl ConcurrencyLimit {
 
     /// The limit grows only while requests use it, because an unused limit is not proven.
     pub(super) fn record_fast_response(&mut self, running: usize, now: Instant) {
-        if 2 * running > self.limit && self.overloaded_at.is_none_or(|at| now >= at + CAUTION) {
+        if 2 * running > self.limit && self.overloaded_at.is_none_or(|at| now >= at + OVERLOAD_COOLDOWN) {
             self.limit = (self.limit + 1).min(self.most);
         }
     }
@@ -58,6 +58,6 @@ mod tests {
         assert_eq!(answer(&mut concurrency, 64, start), 64);
         concurrency.record_slow_or_failed_attempt(start);
         assert_eq!(answer(&mut concurrency, 64, start), 32);
-        assert_eq!(answer(&mut concurrency, 64, start + CAUTION), 64);
+        assert_eq!(answer(&mut concurrency, 64, start + OVERLOAD_COOLDOWN), 64);
     }
 }

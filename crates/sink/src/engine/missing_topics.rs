@@ -10,8 +10,8 @@ use tokio::time::Instant;
 
 use super::DeliveryJob;
 
-const REMEMBERED: Duration = Duration::from_secs(600);
-const MOST: usize = 10_000;
+const MAX_ENTRY_AGE: Duration = Duration::from_secs(600);
+const MAX: usize = 10_000;
 
 /// For each topic, the time of its last rejected event.
 #[derive(Debug, Default)]
@@ -19,7 +19,7 @@ pub(super) struct MissingTopics(HashMap<Arc<str>, Instant>);
 
 impl MissingTopics {
     pub(super) fn remember_topics_of(&mut self, job: &DeliveryJob) {
-        if self.0.len() >= MOST {
+        if self.0.len() >= MAX {
             self.0.clear();
         }
         self.0
@@ -34,6 +34,6 @@ impl MissingTopics {
 
     pub(super) fn has_all_topics_of(&self, job: &DeliveryJob) -> bool {
         job.records()
-            .all(|record| self.0.get(&record.topic).is_some_and(|at| at.elapsed() < REMEMBERED))
+            .all(|record| self.0.get(&record.topic).is_some_and(|at| at.elapsed() < MAX_ENTRY_AGE))
     }
 }

@@ -15,9 +15,9 @@ use super::failure_counts::FailureCounts;
 use super::retried::RetriedJob;
 
 /// Fewer events of one key are not worth a request of their own.
-const SHORTEST_RUN: usize = 4;
+const MIN_RUN: usize = 4;
 /// If a refused batch has more events of one key, they are sent again in halves instead of one by one.
-const MOST_SENT_SINGLY: usize = 4;
+const MAX_SENT_SINGLY: usize = 4;
 
 /// An event that is waiting to be sent.
 #[derive(Debug)]
@@ -204,7 +204,7 @@ impl OrderingQueues {
         let keys_per_batch = self.queues.len().max(self.ready.len()) / concurrency;
         let shortest = keys_per_batch
             .min(self.limits.events / 2)
-            .max(SHORTEST_RUN.min(longest))
+            .max(MIN_RUN.min(longest))
             .max(2);
         let longest = longest.min(self.limits.events).min(queue.items.len());
         if longest < shortest {
@@ -380,7 +380,7 @@ impl OrderingQueues {
         {
             let count = same_key.len();
             for item in same_key {
-                if count > MOST_SENT_SINGLY && item.ordering_key() != OrderingKey::Unordered {
+                if count > MAX_SENT_SINGLY && item.ordering_key() != OrderingKey::Unordered {
                     (item.batch_limit, item.may_have_arrived) = (Some(count.div_ceil(2)), true);
                 } else {
                     (item.batch_limit, item.attempts) = (Some(1), job.attempts);

@@ -7,7 +7,7 @@ use tailpost_source::TableError;
 
 /// The size that a chunk of documents aims at.
 const CHUNK_BYTES: i64 = 4 << 20;
-const MOST_DOCUMENTS: usize = 2048;
+const MAX_DOCUMENTS: usize = 2048;
 
 pub(super) struct KeyListing {
     database: Connection,
@@ -61,7 +61,7 @@ impl KeyListing {
         let mut rows = select.query([self.taken, self.ends[collection]])?;
         let (mut keys, mut bytes) = (Vec::new(), 0);
         while bytes < CHUNK_BYTES
-            && keys.len() < MOST_DOCUMENTS
+            && keys.len() < MAX_DOCUMENTS
             && let Some(row) = rows.next()?
         {
             self.taken += 1;

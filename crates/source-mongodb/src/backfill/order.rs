@@ -14,7 +14,7 @@ use crate::{Collection, MongodbError, MongodbServer};
 
 pub(super) const KEY: &str = MongodbSourceConfig::KEY;
 /// The most documents that are searched for a doubtful order.
-const MOST_SEARCHED: u32 = 1_000_000;
+const MAX_SEARCHED: u32 = 1_000_000;
 
 pub(crate) struct DocumentOrder {
     collection: Arc<str>,
@@ -122,7 +122,7 @@ impl DocumentOrder {
             .iter()
             .map(|field| doc! {"$cond": [{"$isNumber": field}, "number", {"$type": field}]});
         let by_types = [
-            doc! {"$limit": MOST_SEARCHED},
+            doc! {"$limit": MAX_SEARCHED},
             doc! {"$group": {"_id": Vec::from_iter(types)}},
         ];
         if server.count(collection, [&stages[..], &by_types].concat()).await? > 1 {
@@ -140,7 +140,7 @@ impl DocumentOrder {
         );
         let writer = doc! {"$cond": [is_object_id, {"$substrBytes": [{"$toString": "$_id"}, 8, 10]}, "$_id"]};
         stages.extend([
-            doc! {"$limit": MOST_SEARCHED},
+            doc! {"$limit": MAX_SEARCHED},
             doc! {"$group": {"_id": tie, "low": {"$min": &writer}, "high": {"$max": writer}}},
             doc! {"$match": {"$expr": {"$ne": ["$low", "$high"]}}},
         ]);

@@ -45,7 +45,7 @@ impl RowSampler for DocumentSampler {
         let documents = match parse_filter(wanted.condition.unwrap_or(BackfillConfig::EVERY_ROW)) {
             Ok(filter) => {
                 self.server
-                    .read_last_matches(&collection, filter, wanted.most as u32, wanted.most_bytes)
+                    .read_last_matches(&collection, filter, wanted.most as u32, wanted.max_bytes)
                     .await
             }
             Err(error) => Err(error),
@@ -58,7 +58,7 @@ impl RowSampler for DocumentSampler {
                     .iter()
                     .map(|document| document.as_bytes().len())
                     .sum::<usize>()
-                    < wanted.most_bytes,
+                    < wanted.max_bytes,
             choice: RowChoice::HighestKeys,
             events: Vec::from_iter(
                 documents

@@ -9,9 +9,9 @@ use super::server::quote_literal;
 use crate::error::MysqlError;
 
 /// MariaDB reads a file for each table in a query of the catalog, and the query has a time limit.
-const MOST_DESCRIBED: usize = 500;
+const MAX_DESCRIBED: usize = 500;
 /// A statement locks all its tables until it has opened the last one.
-const MOST_OPENED: usize = 50;
+const MAX_OPENED: usize = 50;
 
 pub(crate) type CatalogRows = Vec<Vec<Option<String>>>;
 
@@ -32,7 +32,7 @@ impl CatalogQuery {
         tables: &[(&str, &str)],
     ) -> Result<Vec<CatalogRows>, MysqlError> {
         let mut answers = Vec::new();
-        for chunk in tables.chunks(MOST_DESCRIBED) {
+        for chunk in tables.chunks(MAX_DESCRIBED) {
             let mut found = HashMap::<_, CatalogRows>::new();
             if chunk.len() > 1 {
                 let statement = self.statement(", TABLE_NAME, TABLE_SCHEMA", chunk);
@@ -74,7 +74,7 @@ pub(crate) fn name_list_sql<'a>(names: impl Iterator<Item = &'a str>) -> String 
 /// Opens the tables with all their columns, and reads no row. Returns the code with which the server refuses each table.
 pub(crate) async fn open_tables(client: &mut MysqlClient, quoted: &[String]) -> Result<Vec<Option<u16>>, MysqlError> {
     let mut refusals = Vec::new();
-    for chunk in quoted.chunks(MOST_OPENED) {
+    for chunk in quoted.chunks(MAX_OPENED) {
         let refusal = open_together(client, chunk).await?;
         for table in chunk.chunks(1) {
             refusals.push(match refusal {

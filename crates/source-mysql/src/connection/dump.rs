@@ -9,7 +9,7 @@ use bytes::{BufMut, BytesMut};
 use tailpost_core::position::{BinlogCoordinates, MysqlBase};
 
 use super::server::{Flavor, quote_literal};
-use crate::start::session::HEARTBEAT;
+use crate::start::session::HEARTBEAT_INTERVAL;
 
 const COM_BINLOG_DUMP: u8 = 0x12;
 const COM_REGISTER_SLAVE: u8 = 0x15;
@@ -23,7 +23,7 @@ const HOST: &[u8] = b"tailpost";
 
 /// Returns the statements to run before requesting the binlog. A server ignores user variables that it does not know.
 pub(crate) fn session_setup_statements(flavor: Flavor, base: &MysqlBase, stall_timeout: Duration) -> Vec<String> {
-    let heartbeat = HEARTBEAT.as_nanos();
+    let heartbeat = HEARTBEAT_INTERVAL.as_nanos();
     // The server closes the connection if we read nothing for this many seconds. The value is high enough that we close
     // it first.
     let patience = stall_timeout.as_secs().saturating_mul(2).clamp(120, 31_536_000);

@@ -19,7 +19,7 @@ use crate::connection::endpoint::MysqlEndpoint;
 use crate::connection::server::flavor_from_version;
 use crate::error::MysqlError;
 
-const SILENCE: Duration = Duration::from_secs(60);
+const SILENCE_TIMEOUT: Duration = Duration::from_secs(60);
 const CHUNK: usize = 256 << 10;
 
 #[derive(Debug)]
@@ -64,7 +64,9 @@ impl LogReader {
         begin: (&MysqlBase, &BinlogCoordinates),
     ) -> Result<Self, MysqlError> {
         let mut client = endpoint.connect().await?;
-        for statement in dump::session_setup_statements(flavor_from_version(client.version())?, begin.0, SILENCE) {
+        for statement in
+            dump::session_setup_statements(flavor_from_version(client.version())?, begin.0, SILENCE_TIMEOUT)
+        {
             client
                 .query("prepare the connection for reading the binlog", &statement)
                 .await?;
@@ -189,7 +191,7 @@ impl LogReader {
                 return Ok(BytesMut::freeze(buffer.split_to(length)));
             }
             buffer.reserve(CHUNK);
-            match timeout(SILENCE, transport.read_buf(buffer)).await {
+            match timeout(SILENCE_TIMEOUT, transport.read_buf(buffer)).await {
                 Ok(Ok(0)) => return Err(MysqlError::Client(MysqlClientError::Closed)),
                 // Yield, so that a fast server cannot starve the task that keeps the pipeline's lock alive.
                 Ok(Ok(_)) => tokio::task::yield_now().await,
@@ -199,7 +201,11 @@ impl LogReader {
                         source,
                     }));
                 }
-                Err(_) => return Err(MysqlError::Client(MysqlClientError::Silent { silence: SILENCE })),
+                Err(_) => {
+                    return Err(MysqlError::Client(MysqlClientError::Silent {
+                        silence: SILENCE_TIMEOUT,
+                    }));
+                }
             }
         }
     }

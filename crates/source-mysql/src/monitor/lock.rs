@@ -1,6 +1,6 @@
 //! The server-wide lock (`GET_LOCK`) that lets only one instance of a pipeline read. A dedicated connection holds it.
 //!
-//! A connection holds the lock until it closes, and the server closes it after [`PATIENCE`] without a request. So a
+//! A connection holds the lock until it closes, and the server closes it after [`LOCK_IDLE_TIMEOUT`] without a request. So a
 //! paused or disconnected process loses the lock to the next instance, and could keep sending events before it notices.
 //! To prevent this, a batch goes to the relay only if the last check of the lock is so recent that the lock cannot have
 //! expired.
@@ -13,21 +13,21 @@ use tailpost_clients::mysql::MysqlClientError;
 use tailpost_clients::mysql::client::MysqlClient;
 use tailpost_core::report::error_text::error_chain;
 use tailpost_source::OwnershipError;
-use tailpost_source::ownership::{IdentityLocks, LockHolder, PipelineIdentity, SECOND_LOOK};
+use tailpost_source::ownership::{IdentityLocks, LockHolder, PipelineIdentity, RECHECK_DELAY};
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval, sleep, timeout};
 
 use crate::connection::server::quote_literal;
 use crate::error::MysqlError;
 
 /// The server closes the lock's connection after this much time without a request.
-const PATIENCE: Duration = Duration::from_secs(10);
+const LOCK_IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Interval between two checks of the lock. Each check also keeps the lock's connection alive.
-const PACE: Duration = Duration::from_secs(2);
+const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// Timeout for one check of the lock. Together with the check interval, it stays below the server's idle timeout.
-pub(crate) const ANSWER: Duration = Duration::from_secs(5);
+pub(crate) const CHECK_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum age of the last lock check when a batch goes to the relay. The rest of the server's idle timeout is a safety
 /// margin.
-const FRESH: Duration = Duration::from_secs(8);
+const MAX_CHECK_AGE: Duration = Duration::from_secs(8);
 
 const TAKING: &str = "take the pipeline's lock";
 
@@ -54,7 +54,7 @@ impl LockVerifiedAt {
     }
 
     pub(crate) fn is_fresh(self) -> bool {
-        self.0.elapsed() < FRESH
+        self.0.elapsed() < MAX_CHECK_AGE
     }
 }
 
@@ -84,7 +84,7 @@ impl PipelineLock {
         identity: &PipelineIdentity,
         has_checkpoint: bool,
     ) -> Result<HeldLock, MysqlError> {
-        let timeout = format!("SET SESSION wait_timeout = {}", PATIENCE.as_secs());
+        let timeout = format!("SET SESSION wait_timeout = {}", LOCK_IDLE_TIMEOUT.as_secs());
         client
             .query(
                 "set wait_timeout for the connection that holds the pipeline's lock",
@@ -123,7 +123,7 @@ impl PipelineLock {
                 connection: "?".to_owned(),
             }));
         }
-        let mut timer = interval(PACE);
+        let mut timer = interval(CHECK_INTERVAL);
         timer.set_missed_tick_behavior(MissedTickBehavior::Delay);
         Ok(HeldLock {
             lock: self,
@@ -154,7 +154,7 @@ impl PipelineLock {
     ) -> Result<Option<MysqlError>, MysqlError> {
         let mut found = self.query_holder(client).await?;
         if found.as_ref().is_some_and(|(_, holder)| holder.is_other_pipeline()) {
-            sleep(SECOND_LOOK).await;
+            sleep(RECHECK_DELAY).await;
             found = self.query_holder(client).await?;
         }
         Ok(found.map(|(connection, holder)| match holder {
@@ -254,7 +254,7 @@ impl HeldLock {
     /// Returns [`MysqlError::LockLost`] if the lock is lost or the server does not answer.
     pub(crate) async fn verify_held(&mut self) -> Result<LockVerifiedAt, MysqlError> {
         let seen = LockVerifiedAt::now();
-        match timeout(ANSWER, self.lock.is_held(&mut self.client)).await {
+        match timeout(CHECK_TIMEOUT, self.lock.is_held(&mut self.client)).await {
             Ok(Ok(true)) => {
                 self.seen = seen;
                 Ok(seen)
@@ -313,7 +313,7 @@ fn lock_lost_error(reason: String) -> MysqlError {
 }
 
 pub(crate) fn server_timeout_message() -> String {
-    format!("the server did not answer for {} s", ANSWER.as_secs())
+    format!("the server did not answer for {} s", CHECK_TIMEOUT.as_secs())
 }
 
 #[cfg(test)]

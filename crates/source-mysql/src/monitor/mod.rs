@@ -127,9 +127,9 @@ impl MysqlMonitor {
         let seen = self.held.verify_held().await?;
         self.observed
             .send_modify(|observed| observed.lock = LockState::Held(seen));
-        let asking = timeout(lock::ANSWER, self.poll_server_state(looks)).await;
+        let asking = timeout(lock::CHECK_TIMEOUT, self.poll_server_state(looks)).await;
         asking.unwrap_or(Err(MysqlError::Client(MysqlClientError::Silent {
-            silence: lock::ANSWER,
+            silence: lock::CHECK_TIMEOUT,
         })))
     }
 

@@ -29,7 +29,7 @@ use crate::start::binlog_mismatch::next_transaction;
 use crate::start::given_position::resolve_start_position;
 
 /// Maximum time that `tailpost check` spends reading the binlog.
-const PREVIEW: Duration = Duration::from_secs(120);
+const PREVIEW_TIMEOUT: Duration = Duration::from_secs(120);
 
 pub(super) async fn check_table_selection(
     client: &mut MysqlClient,
@@ -100,7 +100,7 @@ pub(super) async fn check_rows_with_unknown_columns(
             .find_rows_with_unknown_columns(from, facts.binlog_end().log_coordinates())
             .await
     });
-    let flawed = match timeout(PREVIEW, previewing).await {
+    let flawed = match timeout(PREVIEW_TIMEOUT, previewing).await {
         Ok(Ok(Some(flawed))) => flawed,
         // This is only a warning: if a checkpoint exists in Kafka, `start` is unused and may point to a purged binlog.
         Ok(Err(error)) => {
@@ -113,7 +113,7 @@ pub(super) async fn check_rows_with_unknown_columns(
             let text = format!(
                 "the search for ALTER TABLE statements in the binlog timed out after {} s, or found too many versions of \
                  the tables; `start: latest` skips all old rows",
-                PREVIEW.as_secs()
+                PREVIEW_TIMEOUT.as_secs()
             );
             return Ok(vec![Finding::warning(SUBJECT, text)]);
         }

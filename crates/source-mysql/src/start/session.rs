@@ -32,7 +32,7 @@ use crate::monitor::lock::{HeldLock, PipelineLock};
 use crate::sql::ddl::fold_name_case;
 
 /// The server sends a heartbeat after this much time without an event.
-pub(crate) const HEARTBEAT: Duration = Duration::from_secs(1);
+pub(crate) const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Maximum number of tables whose columns are queried at the start. Other tables are looked up at their first row.
 const MAX_SEEDS: usize = 64;

@@ -40,15 +40,15 @@ use super::history::{ColumnNameResolver, schema};
 use super::monitor::{MonitorHandle, auto_increment};
 
 /// Interval for checking whether the server is silent or a batch has waited too long.
-const TICK: Duration = Duration::from_secs(1);
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The server counts as dead after this much silence. It should send a heartbeat every second.
-const SILENCE: Duration = Duration::from_secs(30);
+const SILENCE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Maximum silence before the first event. The server sends nothing while it searches for the start position.
-const SEARCH: Duration = Duration::from_secs(600);
+const FIRST_EVENT_TIMEOUT: Duration = Duration::from_secs(600);
 /// The shortest and longest pause between two queries for whether a transaction is committed.
 const COMMIT_POLL: RangeInclusive<Duration> = Duration::from_millis(1)..=Duration::from_millis(200);
 /// The pipeline reports "not ready" if a transaction waits longer than this for a semi-synchronous replica.
-const COMMIT_PATIENCE: Duration = Duration::from_secs(3);
+const SLOW_COMMIT_THRESHOLD: Duration = Duration::from_secs(3);
 /// Packets up to this size are read in one piece. Larger packets are processed as they arrive, so that memory grows
 /// only with the bytes received.
 const WHOLE_PACKET: usize = 256 << 10;
@@ -155,7 +155,7 @@ impl BinlogStream {
         options: &BinlogStreamOptions,
     ) -> Self {
         let BinlogDumpConnection { transport, buffer, .. } = started;
-        let mut timer = interval(TICK);
+        let mut timer = interval(CHECK_INTERVAL);
         timer.set_missed_tick_behavior(MissedTickBehavior::Delay);
         Self {
             transport,
@@ -273,7 +273,13 @@ impl BinlogStream {
 
     fn check_silence_timeout(&self) -> Result<(), MysqlError> {
         let silence = self.heard.elapsed();
-        if silence >= if self.begun { SILENCE } else { SEARCH } {
+        if silence
+            >= if self.begun {
+                SILENCE_TIMEOUT
+            } else {
+                FIRST_EVENT_TIMEOUT
+            }
+        {
             Err(MysqlError::Client(MysqlClientError::Silent { silence }))
         } else {
             Ok(())
@@ -336,7 +342,7 @@ impl BinlogStream {
                     ended => return Ok(ended),
                 }
             }
-            if since.elapsed() >= COMMIT_PATIENCE {
+            if since.elapsed() >= SLOW_COMMIT_THRESHOLD {
                 let reason = "a transaction waits for a semi-synchronous replica, so its events cannot be published yet. Remedy: \
                      bring that replica back online";
                 self.troubled = true;
@@ -412,7 +418,7 @@ impl BinlogStream {
             if batch.is_none() {
                 // We did not read while waiting, so restart the timeout for the server's silence.
                 self.heard = Instant::now();
-                if since.elapsed() >= TICK {
+                if since.elapsed() >= CHECK_INTERVAL {
                     self.progress.restart_timeout(self.heard);
                 }
                 return Ok(BinlogSendOutcome::Done);

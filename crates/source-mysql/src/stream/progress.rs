@@ -8,7 +8,7 @@ use tailpost_core::status::SourceEvidence;
 use tokio::time::Instant;
 
 /// The time between two progress checks counts for at most this long, because the process may have been paused.
-const LONGEST: Duration = Duration::from_secs(2);
+const MAX_COUNTED_INTERVAL: Duration = Duration::from_secs(2);
 
 /// How far the binlog has been read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -75,7 +75,7 @@ impl BinlogStallDetector {
         reached: ReadProgress,
         end: Option<ReportedBinlogEnd>,
     ) -> Option<Duration> {
-        let awake = now.saturating_duration_since(self.looked).min(LONGEST);
+        let awake = now.saturating_duration_since(self.looked).min(MAX_COUNTED_INTERVAL);
         self.looked = now;
         if self.reached != Some(reached) {
             self.restart_timeout(now);
@@ -100,7 +100,7 @@ impl BinlogStallDetector {
         if self.since == self.looked {
             return Some(SourceEvidence::Working);
         }
-        let has_heartbeat = heard > self.since && self.looked.saturating_duration_since(heard) < LONGEST;
+        let has_heartbeat = heard > self.since && self.looked.saturating_duration_since(heard) < MAX_COUNTED_INTERVAL;
         (has_heartbeat && self.end.is_some() && self.unread.is_zero()).then_some(SourceEvidence::Idle)
     }
 

@@ -22,7 +22,7 @@ use crate::error::MysqlError;
 pub(crate) const SETTINGS: &str = "SHOW GLOBAL VARIABLES LIKE 'rpl_semi_sync%'";
 /// Delay before counting the database sessions that wait for a replica. A session starts to wait shortly after its
 /// transaction was sent.
-const GRACE: Duration = Duration::from_millis(5);
+const COUNT_DELAY: Duration = Duration::from_millis(5);
 
 /// The point in a commit at which a transaction waits for a semi-synchronous replica.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -193,7 +193,7 @@ impl SemiSyncCommitTracker {
                 self.committed = CommittedTransactions::Before(place.log_coordinates());
             }
             _ => {
-                sleep(GRACE).await;
+                sleep(COUNT_DELAY).await;
                 let status =
                     ServerVariables::from_show_statement(client, "SHOW GLOBAL STATUS LIKE 'Rpl_semi_sync%'").await?;
                 let count = |name| {

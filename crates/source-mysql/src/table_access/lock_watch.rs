@@ -20,7 +20,7 @@ use crate::error::MysqlError;
 pub(crate) const ER_LOCK_WAIT_TIMEOUT: u16 = 1205;
 const ACTION: &str = "look for a migration that waits for the snapshot";
 /// Writers wait this long behind a migration on MariaDB. MySQL adds its shortest timeout, which is a second.
-const PAUSE: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 pub(crate) struct MysqlLockWatch {
     client: MysqlClient,
@@ -63,7 +63,7 @@ impl MysqlLockWatch {
     async fn probe_until_failure(&mut self) -> Result<Infallible, MysqlError> {
         loop {
             self.client.query(ACTION, &self.probe).await?;
-            sleep(PAUSE).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
 }

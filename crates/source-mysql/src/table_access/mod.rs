@@ -359,14 +359,14 @@ impl SqlConnection for MysqlTableConnection {
     /// the server does not list them. The `keys` must exist already.
     async fn wait_for_horizon(&mut self, keys: HighestKeys) -> Result<Option<Horizon>, SourceError> {
         // InnoDB renews its list only after a tenth of a second without a reader.
-        const PAUSE: Duration = Duration::from_millis(200);
+        const POLL_INTERVAL: Duration = Duration::from_millis(200);
         const LOOKS: usize = 15;
         let watch = HorizonWatch::new(Arc::new(Horizons {
             keys,
             ..Horizons::default()
         }));
         for _ in 0..LOOKS {
-            sleep(PAUSE).await;
+            sleep(POLL_INTERVAL).await;
             match horizon::query_open_transactions(&mut self.client).await? {
                 TransactionList::Current(open) => watch.report(open, LogCoordinates::default()),
                 TransactionList::Unknown => {}

@@ -14,7 +14,7 @@ use crate::error::MysqlError;
 
 const ACTION: &str = "look whether a table was replaced";
 /// A table that falls out of the server's cache looks changed too. That cache holds at least 400 tables.
-const MOST_PREPARED: usize = 300;
+const MAX_PREPARED: usize = 300;
 
 #[derive(Debug, Default)]
 pub(crate) struct TableSwapDetector {
@@ -26,7 +26,7 @@ pub(crate) struct TableSwapDetector {
 impl TableSwapDetector {
     pub(crate) async fn begin(client: &mut MysqlClient, tables: &[&TableDescription]) -> Result<Self, MysqlError> {
         let mut watch = Self::default();
-        for (number, table) in tables.iter().enumerate().filter(|_| tables.len() <= MOST_PREPARED) {
+        for (number, table) in tables.iter().enumerate().filter(|_| tables.len() <= MAX_PREPARED) {
             let probe = quote_string_literal(&format!("SELECT 1 FROM {} LIMIT 0", table.quoted));
             client
                 .query(ACTION, &format!("PREPARE table{number} FROM {probe}"))

@@ -10,12 +10,12 @@ use tailpost_core::row::Table;
 use tailpost_source::table_coverage::renamed_outboxes::{RowInRenamedOutbox, warn_former_outbox_is_not_published};
 
 /// The most tables that are remembered after they have left the selection. The oldest table is forgotten first.
-const MOST_FORMER_OUTBOXES: usize = 1000;
+const MAX_FORMER_OUTBOXES: usize = 1000;
 
 /// The OIDs for the next checkpoint. A dropped table stays, because the log may still have its rows.
 pub(crate) fn outbox_ids_to_remember(saved: &BTreeSet<u32>, selected: &BTreeSet<u32>) -> BTreeSet<u32> {
     let former = saved.iter().rev().filter(|id| !selected.contains(id));
-    former.take(MOST_FORMER_OUTBOXES).chain(selected).copied().collect()
+    former.take(MAX_FORMER_OUTBOXES).chain(selected).copied().collect()
 }
 
 /// The outboxes of the checkpoint from which a stream starts.

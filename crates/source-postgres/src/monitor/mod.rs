@@ -37,12 +37,12 @@ use super::publication::adoption::TableAdopter;
 use super::stream::starter::ReplicationStarter;
 use super::stream::synchronous;
 
-const POLL: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// Under `run --dev`, a test waits for the rows of a new table.
-const DEV_POLL: Duration = Duration::from_millis(500);
+const DEV_POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// An observation of the server that is older than this is stale.
-const FRESH: Duration = Duration::from_secs(10);
-const RECONNECT: Duration = Duration::from_secs(5);
+const MAX_OBSERVATION_AGE: Duration = Duration::from_secs(10);
+const RECONNECT_DELAY: Duration = Duration::from_secs(5);
 
 /// The server's state at the monitor's last poll.
 #[derive(Debug, Clone, Default)]
@@ -88,7 +88,7 @@ impl PostgresObservation {
 
     /// Whether this observation is recent enough to rely on.
     pub(crate) fn is_fresh(&self) -> bool {
-        self.at.is_some_and(|at| at.elapsed() < FRESH)
+        self.at.is_some_and(|at| at.elapsed() < MAX_OBSERVATION_AGE)
     }
 }
 
@@ -148,7 +148,7 @@ impl PostgresMonitor {
                     }
                 };
                 tracing::debug!(error = %error_chain(&ended), "the SQL connection that monitors the server ended; reconnecting");
-                sleep(RECONNECT).await;
+                sleep(RECONNECT_DELAY).await;
             }
         };
         tokio::select! {
@@ -167,7 +167,7 @@ impl PostgresMonitor {
         tables: &mut TableCoverageWatch<'_>,
     ) -> PostgresError {
         let is_dev = self.starter.config.slot_kind.is_of_dev();
-        let mut timer = interval(if is_dev { DEV_POLL } else { POLL });
+        let mut timer = interval(if is_dev { DEV_POLL_INTERVAL } else { POLL_INTERVAL });
         timer.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut stream = self.stream.clone();
         stream.mark_changed();

@@ -25,10 +25,10 @@ use crate::pgoutput::wire::EPOCH_US;
 
 /// The most log that one query looks through. The server keeps the query's rows in a temporary file.
 const STEP_BYTES: u64 = 64 << 20;
-const SHORTEST_PAUSE: Duration = Duration::from_secs(1);
-const LONGEST_PAUSE: Duration = Duration::from_secs(60);
+const MIN_PAUSE: Duration = Duration::from_secs(1);
+const MAX_PAUSE: Duration = Duration::from_secs(60);
 /// The time between two warnings while the slot cannot be moved.
-const REMINDER: Duration = Duration::from_secs(600);
+const WARNING_INTERVAL: Duration = Duration::from_secs(600);
 
 /// Creates the second slot as a copy of the pipeline's slot, or warns of one that is no longer wanted. A failure does not
 /// stop the pipeline. Returns true if the slot is new.
@@ -93,14 +93,14 @@ impl ReplaySlot {
     /// Advances the slot from time to time, while this instance reads the pipeline's slot. Never returns.
     pub fn advance_periodically(self) -> BoxFuture<'static, ()> {
         Box::pin(async move {
-            let pause = (self.keep / 20).clamp(SHORTEST_PAUSE, LONGEST_PAUSE);
+            let pause = (self.keep / 20).clamp(MIN_PAUSE, MAX_PAUSE);
             let mut warned = None;
             loop {
                 if self.status.state() == State::Streaming {
                     self.advance_once(&mut warned).await;
                     sleep(pause).await;
                 } else {
-                    sleep(SHORTEST_PAUSE).await;
+                    sleep(MIN_PAUSE).await;
                 }
             }
         })
@@ -127,7 +127,7 @@ impl ReplaySlot {
             self.status.set_access_denied(RequiredAccess::ReplaySlot, denial);
             match advanced {
                 Ok(()) => *warned = None,
-                Err(_) if warned.is_some_and(|at| at.elapsed() < REMINDER) => {}
+                Err(_) if warned.is_some_and(|at| at.elapsed() < WARNING_INTERVAL) => {}
                 Err(error) => {
                     *warned = Some(Instant::now());
                     tracing::warn!(

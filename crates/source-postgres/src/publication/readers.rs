@@ -14,7 +14,7 @@ use crate::error::PostgresError;
 
 const LINE_START: &str = "tailpost reader: ";
 /// The most readers that one publication lists. The oldest line goes first.
-const MOST_READERS: usize = 1000;
+const MAX_READERS: usize = 1000;
 
 /// The pipeline that has read a slot last.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -142,7 +142,7 @@ fn comment_with_reader(comment: &str, reader: &SlotReader) -> String {
         comment.lines().partition(|line| SlotReader::parse(line).is_some());
     readers.retain(|line| SlotReader::parse(line).is_some_and(|other| other.slot() != reader.slot()));
     let own = format!("{LINE_START}{}", serde_json::json!(reader));
-    lines.extend(&readers[readers.len().saturating_sub(MOST_READERS - 1)..]);
+    lines.extend(&readers[readers.len().saturating_sub(MAX_READERS - 1)..]);
     lines.push(&own);
     lines.join("\n")
 }

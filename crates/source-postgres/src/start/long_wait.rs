@@ -10,7 +10,7 @@ use crate::connection::client::ReplicationClient;
 use crate::connection::control::{ControlConnection, first_cell};
 
 /// How long a step may take before the first report.
-const PATIENCE: Duration = Duration::from_secs(5);
+const FIRST_REPORT_DELAY: Duration = Duration::from_secs(5);
 
 const OPEN_TRANSACTIONS: &str = "SELECT string_agg(name, ', ') FROM ( \
      SELECT 'pid ' || pid AS name, age(backend_xid) FROM pg_stat_activity WHERE backend_xid IS NOT NULL \
@@ -64,7 +64,7 @@ impl StartStep {
         source_status: &SourceStatus,
     ) -> T {
         let mut work = pin!(work);
-        let mut patience = PATIENCE;
+        let mut patience = FIRST_REPORT_DELAY;
         let mut obstacle = None;
         loop {
             if let Ok(result) = timeout(patience, &mut work).await {

@@ -51,12 +51,12 @@ pub(crate) fn no_checkpoint_notice(
 
 /// A lost checkpoint may have known one of these tables as a renamed outbox.
 fn describe_possible_outboxes(coverage: &PublicationCoverage<'_>) -> String {
-    const MOST_NAMED: usize = 10;
+    const MAX_NAMED: usize = 10;
     let names = Vec::from_iter(
         coverage
             .unselected_tables_with_outbox_columns()
             .into_iter()
-            .take(MOST_NAMED),
+            .take(MAX_NAMED),
     );
     if names.is_empty() {
         return String::new();

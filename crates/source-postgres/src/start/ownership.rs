@@ -13,7 +13,7 @@ use tailpost_core::report::error_text::error_chain;
 use tailpost_core::scope::Scope;
 use tailpost_source::RecoveryOverride;
 use tailpost_source::ownership::{
-    ApprovedStart, EarlierRuns, IdentityLocks, LockHolder, OwnerEvidence, PipelineIdentity, SECOND_LOOK,
+    ApprovedStart, EarlierRuns, IdentityLocks, LockHolder, OwnerEvidence, PipelineIdentity, RECHECK_DELAY,
 };
 use tailpost_stores::marks::{EarlierRunMark, StateFileKind};
 use tokio::time::sleep;
@@ -240,7 +240,7 @@ impl<'a> SlotOwnershipCheck<'a> {
         let slot = self.config.slot.clone();
         let (mut holder, application) = self.identify_slot_holder(pid).await?;
         if holder.is_other_pipeline() {
-            sleep(SECOND_LOOK).await;
+            sleep(RECHECK_DELAY).await;
             (holder, _) = self.identify_slot_holder(pid).await?;
         }
         let is_older_self = has_checkpoint && application.as_deref() == Some(application_name(&self.config.dsn));

@@ -19,7 +19,7 @@ use crate::error::PostgresError;
 use crate::stream::socket::{ReplicationSocket, STATUS_INTERVAL};
 
 /// How long the stream may stay unread while the slot is about to be lost.
-const ENDANGERED_PATIENCE: Duration = Duration::from_secs(5);
+const ENDANGERED_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Gets the start position, and keeps the slot locked while waiting for it.
 ///
@@ -60,7 +60,7 @@ pub(crate) async fn await_start_position(
                     return Err(PostgresError::Stalled { stalled: waited }.into());
                 }
                 let status = control.query_slot(slot).await?.and_then(|slot| slot.wal_status);
-                let endangered = status.filter(|status| is_slot_lost_or_at_risk(status) && waited >= ENDANGERED_PATIENCE);
+                let endangered = status.filter(|status| is_slot_lost_or_at_risk(status) && waited >= ENDANGERED_TIMEOUT);
                 if let Some(status) = endangered {
                     return Err(PostgresError::SlotEndangered { slot: slot.to_owned(), status }.into());
                 }

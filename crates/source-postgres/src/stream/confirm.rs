@@ -21,7 +21,7 @@ use crate::monitor::{PostgresObservation, StreamState};
 /// How long a stopping stream waits for the monitor to check the last position.
 const FINAL_CHECK_WAIT: Duration = Duration::from_secs(2);
 /// How long a running stream waits for the connection that will replace it. This is below our `wal_sender_timeout`.
-const CONNECT: Duration = Duration::from_secs(5);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Debug)]
 pub(super) struct LsnConfirmationState {
@@ -119,8 +119,10 @@ impl WalStream {
         let (Some(starter), Some(offered)) = (&options.starter, self.confirmations.lsn_awaiting_confirmation()) else {
             return Ok(self);
         };
-        let connected = timeout(CONNECT, starter.connect_if_same_server()).await;
-        let mut client = match connected.unwrap_or(Err(PostgresError::Silent { silence: CONNECT })) {
+        let connected = timeout(CONNECT_TIMEOUT, starter.connect_if_same_server()).await;
+        let mut client = match connected.unwrap_or(Err(PostgresError::Silent {
+            silence: CONNECT_TIMEOUT,
+        })) {
             Ok(Some(client)) => client,
             // The address now leads to another server or timeline. Fail, so that a new connection checks it against the
             // checkpoint.

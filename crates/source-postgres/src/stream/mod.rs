@@ -36,17 +36,17 @@ use super::monitor::{PostgresObservation, StreamState};
 
 /// After this much silence, the server is asked for a reply. After three times as much, the connection counts as dead
 /// unless the monitor sees the walsender. Normally the server sends a keep-alive at half its `wal_sender_timeout`.
-const SILENCE: Duration = Duration::from_secs(10);
+const REPLY_REQUEST_DELAY: Duration = Duration::from_secs(10);
 /// A catalog lookup that takes longer than this is logged as a warning.
 const LONG_QUESTION: Duration = Duration::from_secs(5);
 /// How long a batch may wait for room while the slot is about to be lost.
-const ENDANGERED_PATIENCE: Duration = Duration::from_secs(5);
+const ENDANGERED_TIMEOUT: Duration = Duration::from_secs(5);
 /// The size limit for frames without event data, such as errors and notices.
 const MAX_REPORT: u64 = 1 << 20;
 pub(crate) const BATCH_EVENTS: usize = 1024;
 /// How long a batch may wait to fill up during a backlog. Small batches cause many small requests to the target, which
 /// lowers throughput.
-const GATHER: Duration = Duration::from_millis(4);
+const BATCH_DELAY: Duration = Duration::from_millis(4);
 /// The size of a keep-alive frame, including its CopyData header.
 const KEEP_ALIVE_FRAME: u64 = 5 + 18;
 /// The size of the CopyData and XLogData headers before a payload.
@@ -269,7 +269,7 @@ impl WalStream {
 
     /// The deadline until which the current batch may fill up; `None` if there is no batch or it must be sent now.
     fn batch_deadline(&self) -> Option<Instant> {
-        let until = self.handed + GATHER;
+        let until = self.handed + BATCH_DELAY;
         let waited = self.assembler.lag() >= BACKLOG_LAG;
         (waited && self.assembler.has_batch() && Instant::now() < until).then_some(until)
     }
@@ -297,7 +297,7 @@ impl WalStream {
                     let endangered = status.filter(|status| is_slot_lost_or_at_risk(status));
                     // Tolerate a sink that is slow but still moving, because reconnecting makes the server decode much
                     // log again.
-                    if let Some(status) = endangered.filter(|_| since.elapsed() >= ENDANGERED_PATIENCE) {
+                    if let Some(status) = endangered.filter(|_| since.elapsed() >= ENDANGERED_TIMEOUT) {
                         break PostgresError::SlotEndangered { slot: options.slot.clone(), status };
                     }
                 }
@@ -342,7 +342,7 @@ impl WalStream {
         self.confirm_allowed_position(log, observed).await?;
         self.confirmations.recompute_is_restart_due(&observed.borrow());
         let silence = self.link.time_since_last_read();
-        if silence >= SILENCE * 3 && !observed.borrow().is_walsender_alive(self.link.pid()) {
+        if silence >= REPLY_REQUEST_DELAY * 3 && !observed.borrow().is_walsender_alive(self.link.pid()) {
             return Err(PostgresError::Silent { silence });
         }
         let stalled = self.progress.stall_duration();
@@ -355,7 +355,7 @@ impl WalStream {
         // Request a keep-alive to learn how far the server has read. The server may stay silent while it has no events
         // for us.
         let ask = !self.assembler.is_same_log_verified()
-            || silence >= SILENCE
+            || silence >= REPLY_REQUEST_DELAY
             || stalled.is_some_and(|stalled| stalled >= STATUS_INTERVAL);
         self.send_status(ask).await
     }

@@ -23,7 +23,7 @@ use crate::pgoutput::wire::StandbyStatus;
 pub(crate) const STATUS_INTERVAL: Duration = Duration::from_secs(1);
 const WRITE_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long closing waits for the server to stop sending and close its side.
-const FAREWELL: Duration = Duration::from_secs(2);
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 /// A read of at least this size indicates a backlog.
 const BACKLOG_READ: usize = 16 << 10;
 /// A transaction sent this long after its commit indicates a backlog, even if reads are small because the server is
@@ -141,7 +141,7 @@ impl ReplicationSocket {
                 }
             }
         };
-        if let Ok(Err(error)) = timeout(FAREWELL, farewell).await {
+        if let Ok(Err(error)) = timeout(CLOSE_TIMEOUT, farewell).await {
             tracing::debug!(error = %error, "the replication connection was already lost when tailpost tried to close it");
         }
     }

@@ -13,7 +13,7 @@ use crate::error::PostgresError;
 use crate::stream::starter::ReplicationStarter;
 
 const ACTION: &str = "look for a migration that waits for the snapshot";
-const PAUSE: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// CREATE INDEX CONCURRENTLY waits for the snapshot too, but not for a table lock, so no writer waits behind it.
 const IS_BLOCKING: &str =
@@ -47,7 +47,7 @@ impl LockWatch for PostgresLockWatch {
         loop {
             let rows = self.control.query_rows(ACTION, &sql, &[&self.watched_pid]).await;
             match rows.and_then(|rows| first_cell(&rows, ACTION)) {
-                Ok(false) => sleep(PAUSE).await,
+                Ok(false) => sleep(POLL_INTERVAL).await,
                 Ok(true) => return TableError::GaveWay,
                 Err(error) => return TableError::Interrupted(Box::new(error.into())),
             }

@@ -17,7 +17,7 @@ const LARGE_READ: usize = 256 << 10;
 /// The sum of the read sizes of all busy sources, unless each has reached the smallest size.
 const SHARED_BYTES: usize = 4 * LARGE_READ;
 /// A source counts as busy for one to two periods after a batch from a backlog.
-const PERIOD: Duration = Duration::from_secs(1);
+const BUSY_PERIOD: Duration = Duration::from_secs(1);
 
 /// Counts the busy sources of a process.
 #[derive(Debug, Clone)]
@@ -77,11 +77,11 @@ impl ReadAheadShare {
     fn mark_busy_and_adapt_read_size(&mut self) {
         let mut busy = self.all.0.lock().unwrap_or_else(PoisonError::into_inner);
         let age = busy.since.elapsed();
-        if age >= PERIOD {
+        if age >= BUSY_PERIOD {
             *busy = BusySources {
                 since: Instant::now(),
                 now: 0,
-                before: if age < 2 * PERIOD { busy.now } else { 0 },
+                before: if age < 2 * BUSY_PERIOD { busy.now } else { 0 },
             };
         }
         if self.counted.replace(busy.since) != Some(busy.since) {
@@ -108,7 +108,7 @@ mod tests {
         for _ in 0..3 {
             shares[0].mark_busy_and_adapt_read_size();
             alone.push(shares[0].read_size_bytes());
-            tokio::time::advance(PERIOD).await;
+            tokio::time::advance(BUSY_PERIOD).await;
         }
         assert_eq!(alone, [SMALL_READ, SMALL_READ, LARGE_READ]);
     }

@@ -90,7 +90,7 @@ struct ReceiptTable {
 }
 
 impl RowFingerprinter {
-    const MOST_TABLES: usize = 10_000;
+    const MAX_TABLES: usize = 10_000;
 
     pub(crate) fn new(fields: &OutboxFields) -> Self {
         Self {
@@ -102,7 +102,7 @@ impl RowFingerprinter {
 
     pub(crate) fn attach_row_fingerprints(&mut self, batch: &mut LogBatch) {
         self.batches += 1;
-        if self.tables.len() > Self::MOST_TABLES {
+        if self.tables.len() > Self::MAX_TABLES {
             self.tables.clear();
         }
         for event in &mut batch.events {

@@ -15,7 +15,7 @@ use crate::channel::horizons::ObservedRows;
 
 /// The end of an outbox's rows moves in steps of this size, because each change of the facts writes the checkpoint's copy.
 const STEP_US: i64 = 10_000_000;
-const MOST_TABLES: usize = 10_000;
+const MAX_TABLES: usize = 10_000;
 
 #[derive(Debug, Default)]
 pub(crate) struct RunHistoryRecorder {
@@ -156,7 +156,7 @@ impl RunHistoryRecorder {
     }
 
     fn watched_table_mut(&mut self, table: &Arc<Table>) -> &mut WatchedTable {
-        if self.tables.len() > MOST_TABLES {
+        if self.tables.len() > MAX_TABLES {
             self.tables.clear();
         }
         self.tables.entry(Arc::as_ptr(table).addr()).or_insert_with(|| {

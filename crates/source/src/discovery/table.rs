@@ -78,7 +78,7 @@ pub struct RowGroup {
 
 impl RowGroup {
     /// No more rows of a table are counted.
-    pub const MOST_ROWS: u64 = 100_000;
+    pub const MAX_ROWS: u64 = 100_000;
 
     /// Reads a row of [`FoundTable::row_groups_sql`].
     pub fn from_cells(cells: &[Option<Bytes>]) -> Option<Self> {
@@ -151,7 +151,7 @@ impl FoundTable {
              GROUP BY 1, 2 ORDER BY 3 DESC LIMIT 40",
             quote(&self.schema),
             quote(&self.name),
-            RowGroup::MOST_ROWS
+            RowGroup::MAX_ROWS
         )
     }
 

@@ -8,7 +8,7 @@ use tokio::time::timeout;
 use crate::RecoveryOverride;
 
 /// How long the start waits for the notes. Larger tables are read beside the stream.
-const PATIENCE: Duration = Duration::from_secs(3);
+const START_TIMEOUT: Duration = Duration::from_secs(3);
 
 #[derive(Debug)]
 pub struct DeleteUnpublishedTrigger {
@@ -19,7 +19,7 @@ pub struct DeleteUnpublishedTrigger {
 impl DeleteUnpublishedTrigger {
     pub(crate) async fn trigger_and_wait_until_done(self, recovery: RecoveryOverride) {
         if self.start.send(recovery).is_ok() {
-            let _ = timeout(PATIENCE, self.done).await;
+            let _ = timeout(START_TIMEOUT, self.done).await;
         }
     }
 }

@@ -13,9 +13,9 @@ use tailpost_core::scope::Scope;
 
 /// The locks of a connection that is closing vanish one by one. So a foreign reader is believed only if it is still there
 /// after this time.
-pub const SECOND_LOOK: Duration = Duration::from_millis(500);
+pub const RECHECK_DELAY: Duration = Duration::from_millis(500);
 /// Locks take the server's memory. Above this number of patterns, a badge says less about them.
-const MOST_PATTERNS: usize = 16;
+const MAX_PATTERNS: usize = 16;
 /// Stands for a schema or table that a pattern does not name exactly.
 const WILDCARD: &str = "*";
 /// Stands for any schema or table, for a pipeline whose own pattern has a wildcard there.
@@ -69,13 +69,13 @@ impl IdentityLocks {
         let mut patterns: BTreeSet<_> = patterns
             .map(|(kind, schema, table)| (kind, exact(schema), exact(table)))
             .collect();
-        if patterns.len() > MOST_PATTERNS {
+        if patterns.len() > MAX_PATTERNS {
             patterns = (patterns
                 .into_iter()
                 .map(|(kind, schema, _)| (kind, schema, exact(WILDCARD))))
             .collect();
         }
-        if patterns.len() > MOST_PATTERNS {
+        if patterns.len() > MAX_PATTERNS {
             patterns = (patterns
                 .into_iter()
                 .map(|(kind, _, table)| (kind, exact(WILDCARD), table)))
@@ -114,7 +114,7 @@ impl IdentityLocks {
                 .collect(),
         ];
         // The lowest numbers of two long lists are mostly the same if the lists are.
-        let details = details.map(|numbers| numbers.into_iter().take(MOST_PATTERNS).collect());
+        let details = details.map(|numbers| numbers.into_iter().take(MAX_PATTERNS).collect());
         Self { details, ..self }
     }
 
@@ -200,7 +200,7 @@ mod tests {
         let patterns: Vec<String> = (0..500)
             .map(|number| format!("tenant{number}.outbox{number}"))
             .collect();
-        assert!(IdentityLocks::new("orders", &tables(&patterns)).locks_to_hold().count() <= 2 + 4 * MOST_PATTERNS);
+        assert!(IdentityLocks::new("orders", &tables(&patterns)).locks_to_hold().count() <= 2 + 4 * MAX_PATTERNS);
     }
 
     proptest! {

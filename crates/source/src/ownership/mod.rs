@@ -24,7 +24,7 @@ use std::time::Duration;
 pub use admission::{ApprovedStart, OwnerEvidence};
 pub use delete_unpublished::DeleteUnpublishedTrigger;
 pub use first_start::{EarlierRun, EarlierRuns, START_OF_OTHER_SERVER, judge_earlier_runs};
-pub use identity_locks::{IdentityLocks, LockHolder, SECOND_LOOK};
+pub use identity_locks::{IdentityLocks, LockHolder, RECHECK_DELAY};
 pub use recovery_flag::GivenFlag;
 use recovery_flag::RecoveryFlagHistory;
 use tailpost_config::Pipeline;
@@ -40,7 +40,7 @@ pub use unsent_rows::UnsentRows;
 use super::{LogChannel, RecoveryOverride, SourceError};
 
 /// How long a start waits for its first look at a shared checkpoint. The checkpoint is compared again when it is claimed.
-const GLANCE: Duration = Duration::from_secs(3);
+const CHECKPOINT_PEEK_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// One pipeline, as its source presents it to checkpoints, locks and the marks of earlier runs.
 #[derive(Debug)]
@@ -201,7 +201,7 @@ impl PipelineIdentity {
     /// Reads the checkpoint without a claim; `None` if there is none, or if it cannot be read at once.
     pub async fn peek_checkpoint(&self) -> Option<Position> {
         let peeking = Box::pin(self.role.context()?.marks.peek_position());
-        timeout(GLANCE, peeking).await.ok()?.ok()?
+        timeout(CHECKPOINT_PEEK_TIMEOUT, peeking).await.ok()?.ok()?
     }
 
     pub fn name(&self) -> &str {

@@ -14,13 +14,13 @@ pub trait UnsentRows: Sync {
 }
 
 /// The start waits for the count.
-const PATIENCE: Duration = Duration::from_secs(5);
+const COUNT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Must be called before the start position is chosen, so that it counts no row that the log will bring. Ignores
 /// failures, because a pipeline without a backfill needs no access to the rows.
 pub(crate) async fn warn_of_unsent_rows(rows: &dyn UnsentRows, pipeline: &Pipeline) {
     if pipeline.existing_rows.is_none() && pipeline.backfill.is_none() && pipeline.source.selects_outbox_tables() {
-        let _ = timeout(PATIENCE, rows.count_unsent_rows(warn_of_table)).await;
+        let _ = timeout(COUNT_TIMEOUT, rows.count_unsent_rows(warn_of_table)).await;
     }
 }
 

@@ -10,7 +10,7 @@ use tokio::time::sleep;
 
 use crate::progress::preparation::note_work;
 
-const LOOK: Duration = Duration::from_secs(10);
+const POLL_INTERVAL: Duration = Duration::from_secs(10);
 /// The patience for a connection on which each arriving byte is noticed.
 pub const MUTE_AFTER: Duration = Duration::from_secs(30);
 
@@ -48,14 +48,14 @@ where
     Box::pin(async move {
         let mut silence = Duration::ZERO;
         while silence < patience {
-            sleep(LOOK).await;
+            sleep(POLL_INTERVAL).await;
             match Box::pin(look()).await {
                 Ok(RequestState::Advances) => {
                     note_work();
                     silence = Duration::ZERO;
                 }
                 Ok(RequestState::Waits) => silence = Duration::ZERO,
-                Ok(RequestState::Absent) => silence += LOOK,
+                Ok(RequestState::Absent) => silence += POLL_INTERVAL,
                 Err(_) => {}
             }
         }

@@ -7,7 +7,7 @@ use tokio::time::Instant;
 use crate::progress::preparation::note_work;
 
 /// The time before the first log line, and between two lines.
-const PAUSE: Duration = Duration::from_secs(5);
+const LOG_INTERVAL: Duration = Duration::from_secs(5);
 
 pub struct TableProgress<I> {
     step: &'static str,
@@ -35,7 +35,7 @@ impl<I: ExactSizeIterator> Iterator for TableProgress<I> {
 
     fn next(&mut self) -> Option<I::Item> {
         let done = self.total - self.tables.len();
-        if done < self.total && self.logged.elapsed() >= PAUSE {
+        if done < self.total && self.logged.elapsed() >= LOG_INTERVAL {
             tracing::info!("{}: {done} of {} tables", self.step, self.total);
             self.logged = Instant::now();
         }

@@ -153,7 +153,7 @@ impl ReplayFilter {
 
 impl PublishedRange {
     /// An application can make up a prefix for each message.
-    const MOST_NAMES: usize = 1024;
+    const MAX_NAMES: usize = 1024;
 
     pub fn new(times: TimeRange, published: Position, past: PublishHistory, tally: SharedReplayFindings) -> Self {
         Self {
@@ -208,7 +208,7 @@ impl PublishedRange {
             Change::Row(row) => (format!("{}.{}", row.table.schema, row.table.name), Some(&row.table)),
             Change::Oversized(_) | Change::Unreadable(_) => return true,
         };
-        if self.since_us.len() > Self::MOST_NAMES {
+        if self.since_us.len() > Self::MAX_NAMES {
             self.since_us.clear();
         }
         let history = || self.past.run.outboxes.get(&name).copied().unwrap_or_default();

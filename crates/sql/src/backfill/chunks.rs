@@ -18,7 +18,7 @@ const CHUNK_BYTES: usize = 4 << 20;
 const CELL_BYTES: usize = 64;
 const FIRST_ROWS: usize = 64;
 /// With more keys in a statement, MySQL runs out of memory for its ranges, and reads the whole table.
-const MOST_ROWS: usize = 2048;
+const MAX_ROWS: usize = 2048;
 
 /// The reader of one table.
 pub(crate) struct ChunkReader<'a> {
@@ -91,7 +91,7 @@ impl<'a> ChunkReader<'a> {
         }
         self.limit = (count * CHUNK_BYTES / bytes.max(1))
             .min(self.limit * 4)
-            .clamp(1, MOST_ROWS);
+            .clamp(1, MAX_ROWS);
         let rows = keys
             .drain(..count)
             .zip(kept.into_values())

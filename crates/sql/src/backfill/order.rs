@@ -11,7 +11,7 @@ use super::key_query::PAGE_ROWS;
 use crate::{ColumnUse, TableConnection, TableDescription};
 
 /// The most rows that are searched for a doubtful order.
-const MOST_SEARCHED: u64 = 1_000_000;
+const MAX_SEARCHED: u64 = 1_000_000;
 
 #[derive(Debug)]
 pub(crate) struct RowOrder {
@@ -109,7 +109,7 @@ impl RowOrder {
         };
         let statement = format!(
             "SELECT {counted} FROM (SELECT a, count(*) AS n, {is_unknown} AS is_unknown FROM \
-             (SELECT {aggregate} AS a, {tie} AS t, {writer} FROM {} WHERE {wanted} LIMIT {MOST_SEARCHED}) searched \
+             (SELECT {aggregate} AS a, {tie} AS t, {writer} FROM {} WHERE {wanted} LIMIT {MAX_SEARCHED}) searched \
              GROUP BY a, t) ties WHERE n > 1 AND is_unknown",
             table.quoted
         );

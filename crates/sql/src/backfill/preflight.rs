@@ -15,7 +15,7 @@ use crate::backfill::snapshot::find_inaccessible_table_error;
 use crate::{TableConnection, TableDescription};
 
 /// A count stops here, so that a check stays quick.
-const MOST_COUNTED: u64 = 10_000_000;
+const MAX_COUNTED: u64 = 10_000_000;
 
 pub(crate) async fn check_existing_rows(
     mut connection: TableConnection,
@@ -82,7 +82,7 @@ async fn check_table_for_backfill(
     let table = &planned.table;
     let remaining = planned.remaining_rows_sql_filter(&planned.after);
     connection.require_right_to_read(table).await?;
-    let rows = row_count_text(connection.count_rows_up_to(table, &remaining, MOST_COUNTED).await?);
+    let rows = row_count_text(connection.count_rows_up_to(table, &remaining, MAX_COUNTED).await?);
     let order = format!(
         "`{}` is read in the order of {}",
         table.name,
@@ -137,7 +137,7 @@ async fn check_existing_rows_of_new_table(
 fn row_count_text(rows: u64) -> String {
     format!(
         "{}{rows}",
-        if rows == MOST_COUNTED { "at least " } else { "" },
+        if rows == MAX_COUNTED { "at least " } else { "" },
         rows = count_of(rows, "rows")
     )
 }

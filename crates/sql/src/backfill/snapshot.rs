@@ -24,7 +24,7 @@ use crate::backfill::plan::{check_order_ambiguity, choose_tables, plan_table};
 use crate::{TableConnection, TableDescription};
 
 /// How long the wait for open transactions may take before a warning is logged.
-const COMMIT_PATIENCE: Duration = Duration::from_secs(5);
+const LONG_WAIT_THRESHOLD: Duration = Duration::from_secs(5);
 
 /// The tables that remain to be read. [`Snapshot::list_rows`] plans them, and begins the server's snapshot.
 pub(crate) struct SqlSnapshot<'a> {
@@ -43,7 +43,7 @@ async fn wait_for_open_transactions(
     status: &SourceStatus,
 ) -> Result<(), SourceError> {
     let mut waiting = connection.wait_for_open_transactions();
-    if let Ok(waited) = timeout(COMMIT_PATIENCE, &mut waiting).await {
+    if let Ok(waited) = timeout(LONG_WAIT_THRESHOLD, &mut waiting).await {
         return waited;
     }
     let _obstacle = status.report_why_start_waits(

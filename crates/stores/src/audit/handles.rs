@@ -23,7 +23,7 @@ use super::shared_log::SharedAuditLog;
 use super::writer::{AuditJob, AuditWriter};
 
 /// How long shutdown waits for the audit writer thread, which only has to sync one file and remove another.
-const LONGEST_END: Duration = Duration::from_secs(5);
+const MAX_END: Duration = Duration::from_secs(5);
 
 /// A handle to a pipeline's audit writer thread, shared by all its sessions. It does nothing if the pipeline has
 /// neither an audit log nor dispatch records. Cheap to clone.
@@ -145,7 +145,7 @@ impl AuditHandle {
         })))
     }
 
-    /// Waits at most `LONGEST_END` for the audit writer thread to end. The thread ends when the last clone of the
+    /// Waits at most `MAX_END` for the audit writer thread to end. The thread ends when the last clone of the
     /// journal is dropped, and cleans up so that the next start has nothing to recover. Only the first caller waits.
     pub fn wait_for_writer_exit(&self) -> impl Future<Output = ()> + use<> {
         let ended = self.0.as_ref().and_then(|inner| {
@@ -154,7 +154,7 @@ impl AuditHandle {
         });
         async move {
             if let Some(ended) = ended
-                && timeout(LONGEST_END, ended).await.is_err()
+                && timeout(MAX_END, ended).await.is_err()
             {
                 tracing::warn!("timed out waiting for the audit log thread to finish writing; stopping without it");
             }

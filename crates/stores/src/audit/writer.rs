@@ -21,9 +21,9 @@ use super::log_file::AuditLogError;
 use super::prepared::PreparedLinesFile;
 use super::shared_log::SharedAuditLog;
 
-/// The first delay before a failed audit log write is retried. The delay doubles up to `LONGEST_RETRY`.
-const RETRY: Duration = Duration::from_millis(100);
-const LONGEST_RETRY: Duration = Duration::from_secs(5);
+/// The first delay before a failed audit log write is retried. The delay doubles up to `MAX_RETRY_DELAY`.
+const FIRST_RETRY_DELAY: Duration = Duration::from_millis(100);
+const MAX_RETRY_DELAY: Duration = Duration::from_secs(5);
 
 /// A task for the audit writer thread.
 #[derive(Debug)]
@@ -175,7 +175,7 @@ impl AuditWriter {
         let Some(shared_log) = &self.shared_log else {
             return true;
         };
-        let mut backoff = Backoff::with_doubling_delay(RETRY, LONGEST_RETRY);
+        let mut backoff = Backoff::with_doubling_delay(FIRST_RETRY_DELAY, MAX_RETRY_DELAY);
         loop {
             let Err(error) = attempt(shared_log) else {
                 if std::mem::take(&mut self.has_trouble) {

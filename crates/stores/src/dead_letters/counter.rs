@@ -16,7 +16,7 @@ use crate::shared;
 use crate::state_files::StateFileKind;
 
 /// The maximum number of dead letters that are counted in a Kafka topic. This limit bounds the memory.
-const MOST_IN_TOPIC: usize = 1_000_000;
+const MAX_IN_TOPIC: usize = 1_000_000;
 
 #[derive(Debug, thiserror::Error)]
 pub enum DeadLetterCountError {
@@ -97,7 +97,7 @@ impl DeadLetterTopicCounter {
     ) -> Result<DeadLetterCounts, DeadLetterTopicError> {
         let letters = &mut self.letters;
         let take = |id, meaning| match meaning {
-            TopicRecordKind::DeadLetter(letter) if letter.pipeline == pipeline && letters.len() < MOST_IN_TOPIC => {
+            TopicRecordKind::DeadLetter(letter) if letter.pipeline == pipeline && letters.len() < MAX_IN_TOPIC => {
                 letters.insert(id, false);
             }
             TopicRecordKind::Marker { of, replay } => {

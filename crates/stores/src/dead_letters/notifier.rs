@@ -25,9 +25,9 @@ use tracing::Instrument;
 use super::{EventHeaderNames, StoredDeadLetter};
 
 /// The timeout of a webhook request.
-const PATIENCE: Duration = Duration::from_secs(10);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a stopping pipeline waits for the last webhook request.
-const CLOSING: Duration = Duration::from_secs(5);
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A handle to the task that reports dead letters to a webhook.
 #[derive(Debug)]
@@ -44,7 +44,10 @@ impl WebhookNotifier {
         let notices = status.dead_letter_notices()?;
         // The URL was already validated when the pipeline file was loaded.
         let url = parse_url(notify.webhook.expose_secret())?;
-        let client = match http::client_builder_with_system_roots().timeout(PATIENCE).build() {
+        let client = match http::client_builder_with_system_roots()
+            .timeout(REQUEST_TIMEOUT)
+            .build()
+        {
             Ok(client) => client,
             Err(error) => {
                 tracing::error!(error = %error_chain(&error), "cannot create the HTTP client for the webhook; no notifications about dead letters will be sent");
@@ -65,10 +68,10 @@ impl WebhookNotifier {
         Some(Self { stop, task })
     }
 
-    /// Reports the remaining dead letters to the webhook and stops the task. Waits at most `CLOSING`.
+    /// Reports the remaining dead letters to the webhook and stops the task. Waits at most `CLOSE_TIMEOUT`.
     pub async fn close(mut self) {
         self.stop.cancel();
-        if timeout(CLOSING, &mut self.task).await.is_err() {
+        if timeout(CLOSE_TIMEOUT, &mut self.task).await.is_err() {
             self.task.abort();
             tracing::warn!(
                 "the webhook did not answer before the shutdown; it was not notified of the last dead letters"

@@ -23,7 +23,7 @@ use super::{PUBLISHED, StoredDeadLetter};
 /// The schema version of the dead-letter file, stored as SQLite's `user_version`.
 const VERSION: i64 = 1;
 /// How long a write waits while another process holds SQLite's write lock.
-const BUSY: Duration = Duration::from_secs(10);
+const BUSY_TIMEOUT: Duration = Duration::from_secs(10);
 /// The minimum interval between two purges of dead letters that are past their retention.
 const PURGE_EVERY: Duration = Duration::from_secs(60 * 60);
 
@@ -179,7 +179,7 @@ impl DeadLetterStore {
     fn connect(path: &Path, flags: OpenFlags) -> Result<Self, DeadLetterStoreError> {
         let failed = sqlite_error_mapper("open the file", path);
         let connection = Connection::open_with_flags(path, flags).map_err(failed)?;
-        connection.busy_timeout(BUSY).map_err(failed)?;
+        connection.busy_timeout(BUSY_TIMEOUT).map_err(failed)?;
         Ok(Self {
             connection,
             path: path.to_owned(),

@@ -27,10 +27,10 @@ use tailpost_json::strip_connect_schema;
 
 use super::{DeadLetterId, LastReplay, ListedDeadLetter, StoredDeadLetter};
 
-const REQUEST: Duration = Duration::from_secs(10);
-const POLL: Duration = Duration::from_millis(100);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+const POLL_TIMEOUT: Duration = Duration::from_millis(100);
 /// How long to wait for the next record before reading the dead-letter topic fails.
-const PATIENCE: Duration = Duration::from_secs(30);
+const NEXT_RECORD_TIMEOUT: Duration = Duration::from_secs(30);
 /// The key prefix of a record that marks a dead letter as replayed. The dead letter's `partition:offset` follows it.
 const MARKER: &str = "tailpost-dlq-replayed/";
 
@@ -48,7 +48,7 @@ pub enum DeadLetterTopicError {
     Unavailable { reason: String },
     #[error("cannot read dead-letter topic `{topic}`: {code}")]
     Refused { topic: String, code: RDKafkaErrorCode },
-    #[error("cannot read dead-letter topic `{topic}`: no record arrived for {} s", PATIENCE.as_secs())]
+    #[error("cannot read dead-letter topic `{topic}`: no record arrived for {} s", NEXT_RECORD_TIMEOUT.as_secs())]
     Stuck { topic: String },
 }
 
@@ -167,7 +167,9 @@ pub(super) fn scan_records(
     let consumer = create_consumer(kafka, &[]).map_err(|reason| DeadLetterTopicError::Client { reason })?;
     let failed = |error: &KafkaError| to_topic_error(kafka, topic, error);
     // Fetch the metadata of all topics: asking for one topic by name may create it.
-    let metadata = consumer.fetch_metadata(None, REQUEST).map_err(|error| failed(&error))?;
+    let metadata = consumer
+        .fetch_metadata(None, REQUEST_TIMEOUT)
+        .map_err(|error| failed(&error))?;
     let Some(found) = metadata.topics().iter().find(|found| found.name() == topic) else {
         return Err(DeadLetterTopicError::Missing {
             topic: topic.to_owned(),
@@ -197,8 +199,8 @@ pub(super) fn scan_records(
     consumer.assign(&assignment).map_err(|error| failed(&error))?;
     let mut last = Instant::now();
     while !open.is_empty() {
-        let message = match consumer.poll(POLL) {
-            None if last.elapsed() < PATIENCE => continue,
+        let message = match consumer.poll(POLL_TIMEOUT) {
+            None if last.elapsed() < NEXT_RECORD_TIMEOUT => continue,
             None => {
                 return Err(DeadLetterTopicError::Stuck {
                     topic: topic.to_owned(),
@@ -208,7 +210,7 @@ pub(super) fn scan_records(
                 open.remove(&partition);
                 continue;
             }
-            Some(Err(error)) if is_transient(&error) && last.elapsed() < PATIENCE => continue,
+            Some(Err(error)) if is_transient(&error) && last.elapsed() < NEXT_RECORD_TIMEOUT => continue,
             Some(Err(error)) => return Err(failed(&error)),
             Some(Ok(message)) => message,
         };

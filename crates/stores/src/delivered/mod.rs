@@ -32,9 +32,9 @@ use tokio::time::{Instant, timeout};
 use crate::shared::{DocumentCollection, SharedStoreClient};
 
 /// How long a checkpoint waits for the notes. After one such wait, none waits until the notes are quick again.
-const PATIENCE: Duration = Duration::from_secs(5);
+const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The most notes in memory: 32 MiB.
-const MOST_UNWRITTEN: usize = (32 << 20) / note::FULL_BYTES;
+const MAX_UNWRITTEN: usize = (32 << 20) / note::FULL_BYTES;
 
 /// The handle to a pipeline's notes.
 #[derive(Debug)]
@@ -81,7 +81,7 @@ impl UnwrittenNotes {
 
     /// `add_row` is not called if the memory for notes is full.
     fn add(&mut self, add_row: impl FnOnce(&mut DeliveryNote)) {
-        if self.count() < MOST_UNWRITTEN {
+        if self.count() < MAX_UNWRITTEN {
             add_row(note::note_with_room(&mut self.notes));
         } else {
             self.has_overflown = true;
@@ -208,7 +208,7 @@ impl DeliveryNotes {
             if !self.lock_unwritten_notes().may_advance_checkpoint()
                 && self.requests.try_send(NoteRequest::Flush(done)).is_ok()
                 && !self.is_slow.load(Ordering::Relaxed)
-                && timeout(PATIENCE, flushed).await.is_err()
+                && timeout(WRITE_TIMEOUT, flushed).await.is_err()
             {
                 self.is_slow.store(true, Ordering::Relaxed);
             }
@@ -244,7 +244,7 @@ impl DeliveryNotes {
             .ok()?;
         Some(PreparedNotes {
             done: prepared,
-            deadline: Instant::now() + PATIENCE,
+            deadline: Instant::now() + WRITE_TIMEOUT,
         })
     }
 

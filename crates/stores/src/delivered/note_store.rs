@@ -12,9 +12,9 @@ use super::note::{BLOCK_BYTES, DeliveryNote, FilterChecksum, NoteId};
 use super::storage::NoteStorage;
 
 /// How long a place that has failed is left alone.
-const RETRY: Duration = Duration::from_secs(10);
+const RETRY_DELAY: Duration = Duration::from_secs(10);
 /// How long a place that tells no limit is not asked again.
-const UNLIMITED: Duration = Duration::from_secs(60);
+const LIMIT_RECHECK_INTERVAL: Duration = Duration::from_secs(60);
 const NO_ROOM: &str = "the notes take half of the room that their server had left, so further notes go to the state folder. Remedy: \
                        raise the server's limit, or lower `cleanup.after`";
 
@@ -52,7 +52,7 @@ impl NoteStorageWithBackoff {
         }
         let free = self.place.query_free_bytes().await;
         if free.is_none() {
-            self.unlimited_until = Instant::now() + UNLIMITED;
+            self.unlimited_until = Instant::now() + LIMIT_RECHECK_INTERVAL;
         }
         free
     }
@@ -131,7 +131,7 @@ impl DeliveryNoteStore {
 
     fn back_off_storage_on_error(&mut self, at: usize, result: Result<(), DeliveryError>) -> bool {
         let Err(error) = result else { return true };
-        self.places[at].rests_until = Instant::now() + RETRY;
+        self.places[at].rests_until = Instant::now() + RETRY_DELAY;
         self.failure = Some(error);
         false
     }

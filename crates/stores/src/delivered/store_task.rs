@@ -15,7 +15,7 @@ use super::note::{DeliveryNote, NoteId};
 use super::note_store::DeliveryNoteStore;
 
 /// The time between two warnings about the same failure.
-const REMINDER: Duration = Duration::from_secs(600);
+const WARNING_INTERVAL: Duration = Duration::from_secs(600);
 
 #[derive(Debug)]
 pub(super) enum NoteRequest {
@@ -55,7 +55,7 @@ impl DeliveryNoteStoreTask {
             Box::pin(self.answer_request(request)).await;
             self.shared
                 .is_slow
-                .store(begun.elapsed() >= super::PATIENCE, Ordering::Relaxed);
+                .store(begun.elapsed() >= super::WRITE_TIMEOUT, Ordering::Relaxed);
             self.report_size_and_failure();
         }
     }
@@ -122,8 +122,14 @@ impl DeliveryNoteStoreTask {
             );
         }
         self.status.update_totals(|totals| totals.cleanup_failures += 1);
-        let is_due =
-            |(last, at): &(String, Instant)| at.elapsed() >= if *last == error { REMINDER } else { REMINDER / 10 };
+        let is_due = |(last, at): &(String, Instant)| {
+            at.elapsed()
+                >= if *last == error {
+                    WARNING_INTERVAL
+                } else {
+                    WARNING_INTERVAL / 10
+                }
+        };
         if self.warned.as_ref().is_none_or(is_due) {
             tracing::warn!(
                 error,

@@ -13,7 +13,7 @@ use crate::checkpoints::{CheckpointError, CheckpointOwner, CheckpointStore};
 use crate::state_files::StateFileKind;
 
 /// How old the copy may get while the pipeline runs.
-const INTERVAL: Duration = Duration::from_secs(10);
+const COPY_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Wraps a checkpoint store. The copy is written before the checkpoint, so that a first position outlasts an outage of the
 /// store. A failure to write the copy does not stop the pipeline.
@@ -46,7 +46,7 @@ impl<S> StoreWithLocalCopy<S> {
 
     fn is_copy_due(&self, position: &Position) -> bool {
         self.written.as_ref().is_none_or(|(written, at)| {
-            at.elapsed() >= INTERVAL
+            at.elapsed() >= COPY_INTERVAL
                 || written.reader_identity() != position.reader_identity()
                 || written.backfill_position().is_some() != position.backfill_position().is_some()
         })

@@ -8,7 +8,7 @@ use crate::checkpoints::Document;
 use crate::state_files::{StateFileKind, pipeline_of_settled_file};
 
 /// A larger file is something else than a checkpoint.
-const MOST_BYTES: u64 = 16 << 20;
+const MAX_BYTES: u64 = 16 << 20;
 
 pub(super) fn find_earlier_runs_in_state_folder(search: &EarlierRunSearch, marks: &mut FoundMarks) {
     let (pipeline, folder) = (&search.pipeline, &search.state_dir);
@@ -48,6 +48,6 @@ pub(super) fn find_earlier_runs_in_state_folder(search: &EarlierRunSearch, marks
 /// `None` if the file is missing or holds no checkpoint.
 pub(crate) fn try_read_checkpoint(path: &Path) -> Option<Document> {
     let facts = fs::metadata(path).ok()?;
-    let text = (facts.is_file() && facts.len() <= MOST_BYTES).then(|| fs::read(path))?;
+    let text = (facts.is_file() && facts.len() <= MAX_BYTES).then(|| fs::read(path))?;
     Document::parse(&text.ok()?).ok()
 }

@@ -16,7 +16,7 @@ use super::{OneLineStateFile, StateFileKind};
 
 const COMPARE_EVERY: Duration = Duration::from_secs(1);
 /// Events can choose their subjects, so the file needs a limit.
-const MOST_IDS: usize = 20_000;
+const MAX_IDS: usize = 20_000;
 
 /// Each encoding can have its own registry, and each registry has its own ids.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -106,7 +106,7 @@ impl SchemaIdNote {
                 has_changed |= self.ids.insert(used, new_id) != Some(new_id);
             }
         }
-        while self.ids.len() > MOST_IDS {
+        while self.ids.len() > MAX_IDS {
             self.ids.pop_front();
         }
         if has_changed || self.is_unsaved {

@@ -19,7 +19,7 @@ use crate::dead_letters::{DeadLetterCounter, DeadLetterLocation};
 use crate::shared::SharedStoreClient;
 
 /// How long a start waits for a store that it may never have used.
-const PATIENCE: Duration = Duration::from_secs(5);
+const SEARCH_TIMEOUT: Duration = Duration::from_secs(5);
 
 enum SearchedStore {
     Topic(Arc<config::KafkaConfig>, String),
@@ -35,12 +35,12 @@ pub(super) async fn find_earlier_runs_in_stores(pipeline: &Pipeline, state_dir: 
     let stores = stores_to_search(pipeline);
     let searches = stores.iter().map(|store| {
         let search = Box::pin(store.read_earlier_run_marks(pipeline, state_dir));
-        timeout(PATIENCE, search)
+        timeout(SEARCH_TIMEOUT, search)
     });
     let mut marks = FoundMarks::default();
     for (store, result) in stores.iter().zip(join_all(searches).await) {
         match (
-            result.unwrap_or_else(|_| Err(format!("no answer within {PATIENCE:?}"))),
+            result.unwrap_or_else(|_| Err(format!("no answer within {SEARCH_TIMEOUT:?}"))),
             store,
         ) {
             (Ok(found), _) => marks.found.extend(found),

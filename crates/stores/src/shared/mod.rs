@@ -21,7 +21,7 @@ use tailpost_core::report::finding::Finding;
 use tokio::time::timeout;
 
 /// How long one operation may take, including its connection.
-const OPERATION: Duration = Duration::from_secs(30);
+const OPERATION_TIMEOUT: Duration = Duration::from_secs(30);
 const NO_PRIMARY: &str = "each server is read-only, expected a primary. Remedy: correct `dsn`";
 const OTHER_TABLE: &str =
     "the table has other columns, expected a table that tailpost created. Remedy: set `table` to a new name";
@@ -168,14 +168,14 @@ macro_rules! operation {
                         };
                         Ok::<_, DeliveryError>((output?, server))
                     };
-                    match timeout(OPERATION, operation).await {
+                    match timeout(OPERATION_TIMEOUT, operation).await {
                         Ok(Ok((output, server))) => {
                             self.server = Some(server);
                             return Ok(output);
                         }
                         Ok(Err(_)) if std::mem::take(&mut may_repeat) => {}
                         Ok(Err(error)) => return Err(self.error_with_store_name(error)),
-                        Err(_) => return Err(self.error_with_store_name(DeliveryError::unavailable(format!("no answer within {OPERATION:?}")))),
+                        Err(_) => return Err(self.error_with_store_name(DeliveryError::unavailable(format!("no answer within {OPERATION_TIMEOUT:?}")))),
                     }
                 }
             })

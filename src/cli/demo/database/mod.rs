@@ -29,7 +29,7 @@ use super::wait;
 const DATABASE: &str = "shop";
 /// The database user that the relay connects as.
 const USER: &str = "tailpost";
-const START: Duration = Duration::from_secs(60);
+const START_TIMEOUT: Duration = Duration::from_secs(60);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(super) enum DemoDatabase {
@@ -89,7 +89,7 @@ impl DemoServer {
             process,
             socket,
         };
-        let ready = wait::poll_until_some("the database server to accept connections", START, async || {
+        let ready = wait::poll_until_some("the database server to accept connections", START_TIMEOUT, async || {
             server.process.require_still_running()?;
             Ok(server.connect_as_admin().await.ok())
         })

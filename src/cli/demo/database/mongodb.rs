@@ -9,7 +9,7 @@ use tailpost_config::dsn::percent_encode;
 use tailpost_core::position::{ClusterTime, LogCoordinates};
 
 use super::programs::{RequiredServerPrograms, ServerInstallation, capture_stdout, folders_in_path_variable};
-use super::{DATABASE, START, server_command};
+use super::{DATABASE, START_TIMEOUT, server_command};
 use crate::cli::demo::error::DemoError;
 use crate::cli::demo::folder::DemoFolder;
 use crate::cli::demo::process::{ChildProcess, StopMethod};
@@ -73,7 +73,7 @@ pub(super) async fn connect(socket: &Path) -> Result<Box<ClientSession>, DemoErr
 pub(super) async fn initiate(session: &ClientSession, socket: &Path) -> Result<(), DemoError> {
     let config = doc! {"_id": "demo", "members": [{"_id": 0, "host": socket.to_string_lossy().as_ref()}]};
     ask(session, doc! {"replSetInitiate": config}).await?;
-    wait::poll_until_some("MongoDB to elect its primary", START, async || {
+    wait::poll_until_some("MongoDB to elect its primary", START_TIMEOUT, async || {
         let hello = ask(session, doc! {"hello": 1}).await?;
         Ok(hello
             .get_bool("isWritablePrimary")

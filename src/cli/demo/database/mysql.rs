@@ -12,7 +12,7 @@ use tailpost_core::position::{BinlogCoordinates, LogCoordinates};
 use super::programs::{
     RequiredServerPrograms, ServerInstallation, capture_stdout, find_versioned_bin_folders, folders_in_path_variable,
 };
-use super::{DemoDatabase, START, USER, server_command};
+use super::{DemoDatabase, START_TIMEOUT, USER, server_command};
 use crate::cli::demo::error::DemoError;
 use crate::cli::demo::folder::DemoFolder;
 use crate::cli::demo::process::{ChildProcess, StopMethod};
@@ -167,7 +167,7 @@ pub(super) async fn start_server(
         StopMethod::Wait,
     )?;
     install
-        .wait_for_success("the system tables to be created", START)
+        .wait_for_success("the system tables to be created", START_TIMEOUT)
         .await?;
 
     let socket = folder.path().join("mysql.sock");

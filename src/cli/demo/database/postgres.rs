@@ -9,7 +9,7 @@ use tokio_postgres::{Client, Config, NoTls, Row};
 use super::programs::{
     RequiredServerPrograms, ServerInstallation, capture_stdout, find_versioned_bin_folders, folders_in_path_variable,
 };
-use super::{DATABASE, START, USER, server_command};
+use super::{DATABASE, START_TIMEOUT, USER, server_command};
 use crate::cli::demo::error::DemoError;
 use crate::cli::demo::folder::DemoFolder;
 use crate::cli::demo::process::{ChildProcess, StopMethod};
@@ -80,7 +80,7 @@ pub(super) async fn start_server(
     initdb.arg(&data);
     let mut initdb = ChildProcess::start("initdb", &mut initdb, log.clone(), StopMethod::Wait)?;
     initdb
-        .wait_for_success("initdb to create a database cluster", START)
+        .wait_for_success("initdb to create a database cluster", START_TIMEOUT)
         .await?;
 
     let mut postgres = server_command(&programs.folder.join("postgres"), folder, &["PG"]);

@@ -13,7 +13,7 @@ use tailpost_config::{ErrorPolicy, LoadedPipeline, Pipeline};
 use tailpost_core::position::Position;
 use tailpost_core::row::NameCase;
 use tailpost_factories::sources;
-use tailpost_readers::comparison::MOST_TOPICS;
+use tailpost_readers::comparison::MAX_TOPICS;
 use tailpost_readers::comparison::dead_letters::DeadLetterIndex;
 use tailpost_readers::comparison::fate::EventFate;
 use tailpost_readers::comparison::past::PastEventsComparison;
@@ -37,7 +37,7 @@ const WORDS: CommandVerbForms = CommandVerbForms {
     takes: "takes",
 };
 /// The named replay gets more ids than this through a pipe.
-const MOST_IDS_IN_COMMAND: usize = 50;
+const MAX_IDS_IN_COMMAND: usize = 50;
 /// `pipeline` is the file's pipeline with only the chosen sink in the lead.
 pub(super) async fn verify_past_time_range(
     arguments: &VerifyArguments,
@@ -77,7 +77,7 @@ pub(super) async fn verify_past_time_range(
     let take_missing = |id| {
         if arguments.missing_ids && printed.is_ok() {
             printed = print_lines(&[id]);
-        } else if missing.len() <= MOST_IDS_IN_COMMAND {
+        } else if missing.len() <= MAX_IDS_IN_COMMAND {
             missing.push(id);
         }
     };
@@ -248,7 +248,7 @@ async fn scan_events_into_comparison(
             .into_iter()
             .try_for_each(|event| comparison.add_event(event))
             .map_err(VerifyError::TemporaryFile)?;
-        if comparison.topics.len() > MOST_TOPICS {
+        if comparison.topics.len() > MAX_TOPICS {
             return Err(VerifyError::TooManyTopics);
         }
         bar.update(scan.read_count, scan.fraction);
@@ -282,7 +282,7 @@ fn replay_command_for_missing(arguments: &VerifyArguments, times: TimeRange, mut
     let [verify, replay] = ["verify", "replay"].map(|command| {
         arguments.pipeline.format_tailpost_command(command) + &arguments.selection.format_range_options(times)
     });
-    if missing.len() > MOST_IDS_IN_COMMAND {
+    if missing.len() > MAX_IDS_IN_COMMAND {
         return format!(
             "{verify}{} --missing-ids | {replay} --ids -",
             arguments.selection.format_id_options()

@@ -13,11 +13,11 @@ use tailpost_config::Pipeline;
 use tailpost_config::syntax::quantity::parse_duration;
 use tailpost_core::report::error_text::error_chain;
 use tailpost_readers::comparison::fingerprint::Fingerprinter;
-use tailpost_readers::comparison::live::{ROUND, RecordPairing};
+use tailpost_readers::comparison::live::{READ_INTERVAL, RecordPairing};
 use tailpost_readers::comparison::live_report::RehearsalReport;
 use tailpost_readers::comparison::record_difference::rejected_event_difference;
 use tailpost_readers::comparison::reencoder::Reencoder;
-use tailpost_readers::comparison::{CLOCK_SKEW_MS, MOST_TOPICS};
+use tailpost_readers::comparison::{CLOCK_SKEW_MS, MAX_TOPICS};
 use tailpost_readers::read_back::{ReadPurpose, StartTimeByTopic, TargetReader, UnverifiableCause};
 use tailpost_readers::scan::{EventScan, ScanOutcome, ScannedEvent};
 use tokio_util::sync::CancellationToken;
@@ -28,7 +28,7 @@ use crate::cli::shared::progress::ProgressBar;
 use crate::cli::shared::signals::stop_on_signals;
 
 /// A shorter `--for` still waits this long for the start of the stream.
-const START_PATIENCE: Duration = Duration::from_secs(10);
+const START_TIMEOUT: Duration = Duration::from_secs(10);
 const NEVER_STARTED: &str = "the database has not begun to send events. PostgreSQL first waits for all open transactions, and \
     keeps the temporary slot until they end: try again after that";
 
@@ -103,7 +103,7 @@ pub(super) async fn compare_live_with_other_relay(
     rehearsal.pairing.report.doubts.extend(doubts);
     scan.close().await;
     while ended.is_ok() && rehearsal.pairing.is_waiting_for_records() {
-        tokio::time::sleep(ROUND).await;
+        tokio::time::sleep(READ_INTERVAL).await;
         ended = rehearsal.read_new_target_records().await;
     }
     drop(rehearsal.bar);
@@ -136,12 +136,12 @@ impl LiveComparison<'_> {
             }
             let is_over = self.options.duration.is_some_and(|duration| match started_at {
                 Some(start) => start.elapsed() >= duration,
-                None => called_at.elapsed() >= duration.max(START_PATIENCE),
+                None => called_at.elapsed() >= duration.max(START_TIMEOUT),
             });
             if is_over || stop.is_cancelled() {
                 break;
             }
-            if target_read_at.elapsed() >= ROUND || self.pairing.is_event_queue_full() {
+            if target_read_at.elapsed() >= READ_INTERVAL || self.pairing.is_event_queue_full() {
                 self.read_new_target_records().await?;
                 target_read_at = Instant::now();
             }
@@ -178,7 +178,7 @@ impl LiveComparison<'_> {
                 self.topics.entry(topic).or_insert(self.since_ms);
             }
         }
-        if self.topics.len() > MOST_TOPICS {
+        if self.topics.len() > MAX_TOPICS {
             return Err(VerifyError::TooManyTopics);
         }
         let begun = Instant::now();

@@ -8,7 +8,7 @@ use crate::support::cli::{tailpost, tailpost_reading};
 use crate::support::faults::remedy;
 
 /// More halts in a row mean that the remedies lead nowhere.
-const MOST_HALTS: usize = 8;
+const MAX_HALTS: usize = 8;
 /// Remedies with these words promise that no event is lost.
 const LOSSLESS: [&str; 3] = [
     "to publish all events",
@@ -28,7 +28,7 @@ pub(super) fn bring_up(stage: &mut Stage<'_>, random: &mut StdRng) {
         stage.write(1);
         halt = stage.start(None);
     }
-    for _ in 0..MOST_HALTS {
+    for _ in 0..MAX_HALTS {
         let Some(line) = halt else { return };
         let flag = follow(stage, &line);
         halt = stage.start(flag.as_deref());

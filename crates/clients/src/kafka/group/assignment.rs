@@ -8,10 +8,10 @@ use tailpost_core::status::group_view::PipelineNames;
 
 /// How long a machine that has joined again keeps the pipelines that it had before. Kafka assigns in several rounds, and
 /// a later round often gives these pipelines back.
-const SETTLING: Duration = Duration::from_secs(5);
+const REJOIN_GRACE_PERIOD: Duration = Duration::from_secs(5);
 /// How long a newly assigned pipeline waits for the comparison of the files, which normally takes milliseconds. After
 /// this time, the last comparison counts.
-const LONGEST_COMPARISON: Duration = Duration::from_secs(5);
+const MAX_COMPARISON: Duration = Duration::from_secs(5);
 
 /// The pipelines that the group proposes for this machine, each with its [`ScopeComparison::rivals`].
 pub(super) type ProposedPipelines = BTreeMap<String, Vec<Scope>>;
@@ -44,7 +44,7 @@ impl MachineAssignment {
         self.waiting.extend(new.map(|name| (name.clone(), now)));
         self.kept.retain(|name| !pipelines.contains(name));
         self.assigned.extend(pipelines);
-        self.kept_until = Some(now + SETTLING);
+        self.kept_until = Some(now + REJOIN_GRACE_PERIOD);
     }
 
     /// The group has given these pipelines to other machines.
@@ -92,7 +92,7 @@ impl MachineAssignment {
     }
 
     pub(super) fn refresh_proposed_pipelines(&mut self, now: Instant) -> ProposedPipelines {
-        self.waiting.retain(|_, since| now < *since + LONGEST_COMPARISON);
+        self.waiting.retain(|_, since| now < *since + MAX_COMPARISON);
         let assigned = self.refresh_assigned_and_kept_pipelines(now).into_iter();
         let compared = assigned.filter(|name| !self.waiting.contains_key(name));
         let with_rivals = |name: String| {
@@ -124,14 +124,17 @@ mod tests {
         share.assign(names("abcd"), start);
         share.revoke(&names("d"));
         share.mark_assignment_lost(names("abc"));
-        let back = start + 1000 * SETTLING;
+        let back = start + 1000 * REJOIN_GRACE_PERIOD;
         assert_eq!(share.refresh_assigned_and_kept_pipelines(back), names("abc"));
         share.assign(names(""), back);
-        share.assign(names("abe"), back + SETTLING / 2);
+        share.assign(names("abe"), back + REJOIN_GRACE_PERIOD / 2);
         share.revoke(&names("b"));
-        assert_eq!(share.refresh_assigned_and_kept_pipelines(back + SETTLING), names("ace"));
         assert_eq!(
-            share.refresh_assigned_and_kept_pipelines(back + 2 * SETTLING),
+            share.refresh_assigned_and_kept_pipelines(back + REJOIN_GRACE_PERIOD),
+            names("ace")
+        );
+        assert_eq!(
+            share.refresh_assigned_and_kept_pipelines(back + 2 * REJOIN_GRACE_PERIOD),
             names("ae")
         );
     }
@@ -156,7 +159,7 @@ mod tests {
         assert_eq!(proposed(&mut share, now), "");
         share.update_table_selection_comparisons(standings(), now);
         assert_eq!(proposed(&mut share, now), "a");
-        assert_eq!(proposed(&mut share, now + LONGEST_COMPARISON), "ab");
+        assert_eq!(proposed(&mut share, now + MAX_COMPARISON), "ab");
     }
 
     #[test]

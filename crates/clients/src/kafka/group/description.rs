@@ -13,7 +13,7 @@ use super::announcement::MachineId;
 use super::{GroupCluster, GroupName};
 use crate::kafka::admin::KafkaAdmin;
 use crate::kafka::connection::server_timeout_message;
-use crate::kafka::metadata::REQUEST;
+use crate::kafka::metadata::REQUEST_TIMEOUT;
 
 #[derive(Debug, Default)]
 pub(super) struct GroupDescription {
@@ -50,7 +50,7 @@ pub(super) fn machine_names_for_pipeline<'a>(
 /// The reason why there is no description, with the remedy.
 pub(super) fn fetch_group_description(admin: &KafkaAdmin, place: &GroupCluster) -> Result<GroupDescription, String> {
     let id = place.name.consumer_group_id();
-    let list = admin.client.inner().fetch_group_list(Some(&id), REQUEST);
+    let list = admin.client.inner().fetch_group_list(Some(&id), REQUEST_TIMEOUT);
     // A failed request for metadata also makes the client learn its brokers again.
     let list = list.map_err(|error| match admin.fetch_metadata(None) {
         Ok(_) => format!("a broker does not list its groups ({error}). Remedy: check the brokers"),

@@ -22,14 +22,14 @@ use super::{GroupCluster, offsets};
 use crate::kafka::admin::KafkaAdmin;
 use crate::kafka::login::TokenRenewingClient;
 
-/// The pause between two reads just after a rebalance or a changed file. It doubles up to [`LONGEST_PAUSE`].
-const SHORTEST_PAUSE: Duration = Duration::from_millis(25);
+/// The pause between two reads just after a rebalance or a changed file. It doubles up to [`MAX_PAUSE`].
+const MIN_PAUSE: Duration = Duration::from_millis(25);
 /// Another machine's changed file causes no rebalance, so only a read shows it.
-const LONGEST_PAUSE: Duration = Duration::from_secs(1);
+const MAX_PAUSE: Duration = Duration::from_secs(1);
 /// How long the members are taken as known. Each rebalance ends this time early.
 const DESCRIPTION_KEPT: Duration = Duration::from_secs(30);
 /// How often an announcement that Kafka has refused is written again.
-const RETRY: Duration = Duration::from_secs(10);
+const RETRY_INTERVAL: Duration = Duration::from_secs(10);
 
 pub(super) type MemberConsumer = TokenRenewingClient<BaseConsumer<GroupConsumerContext>>;
 
@@ -88,17 +88,17 @@ impl GroupFileComparer {
     }
 
     pub(super) async fn run(mut self) {
-        let mut pause = SHORTEST_PAUSE;
+        let mut pause = MIN_PAUSE;
         loop {
             pause = tokio::select! {
                 // A rebalance comes first, because it makes the known members obsolete.
                 biased;
                 Ok(()) = self.link.state.changed() => {
                     self.described = None;
-                    SHORTEST_PAUSE
+                    MIN_PAUSE
                 }
-                Ok(()) = self.link.offered.changed() => SHORTEST_PAUSE,
-                () = sleep(pause) => LONGEST_PAUSE.min(2 * pause),
+                Ok(()) = self.link.offered.changed() => MIN_PAUSE,
+                () = sleep(pause) => MAX_PAUSE.min(2 * pause),
             };
             let round = spawn_blocking(move || {
                 self.compare_files_with_members();
@@ -230,7 +230,7 @@ impl GroupFileComparer {
     fn encode_pending_announcements(&mut self, refusal: &mut Option<String>) -> BTreeMap<String, String> {
         let retries = self.retry_at <= Instant::now();
         if retries {
-            self.retry_at = Instant::now() + RETRY;
+            self.retry_at = Instant::now() + RETRY_INTERVAL;
         }
         let is_due = |files: &AnnouncedPipelineFiles| {
             files.is_announcement_due() || (retries && files.is_announcement_refused())

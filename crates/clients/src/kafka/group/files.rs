@@ -13,7 +13,7 @@ use super::comparison::{
 use super::description::DescribedMember;
 
 /// How long a new member's announcement is awaited. It never comes if Kafka refuses that member's write.
-const AWAITED: Duration = Duration::from_secs(3);
+const ANNOUNCEMENT_TIMEOUT: Duration = Duration::from_secs(3);
 
 #[derive(Debug)]
 pub(super) struct AnnouncedPipelineFiles {
@@ -156,7 +156,7 @@ impl AnnouncedPipelineFiles {
                 is_substitute: self.substitute == Some(self.machine),
             });
         }
-        let is_complete = self.awaited.values().all(|since| *since + AWAITED <= now);
+        let is_complete = self.awaited.values().all(|since| *since + ANNOUNCEMENT_TIMEOUT <= now);
         is_complete.then(|| ScopeComparison {
             rivals: table_selections_of_other_machines(&self.heard, self.machine),
             is_substitute: self.substitute == Some(self.machine),
@@ -259,7 +259,7 @@ mod tests {
         let (mut own, start) = (machine(1, "a"), Instant::now());
         own.merge_announcements(Announcements::new(), &members(&[1, 0]), start);
         assert!(own.compare_table_selections(start).is_some());
-        for (now, is_decided) in [(start, false), (start + AWAITED, true)] {
+        for (now, is_decided) in [(start, false), (start + ANNOUNCEMENT_TIMEOUT, true)] {
             own.merge_announcements(Announcements::new(), &members(&[1, 0, 2]), now);
             assert_eq!(own.compare_table_selections(now).is_some(), is_decided);
         }

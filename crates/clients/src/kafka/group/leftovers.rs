@@ -10,7 +10,7 @@ use tailpost_core::delivery::DeliveryError;
 use super::description::fetch_group_description;
 use super::{GroupCluster, GroupName};
 use crate::kafka::admin::KafkaAdmin;
-use crate::kafka::metadata::{REQUEST, fetch_start_and_end_offsets};
+use crate::kafka::metadata::{REQUEST_TIMEOUT, fetch_start_and_end_offsets};
 use crate::kafka::remedies::explain_client_error;
 
 pub struct ControlTopic {
@@ -63,8 +63,8 @@ impl ControlTopic {
 
     pub async fn delete(&self) -> KafkaResult<()> {
         let options = AdminOptions::new()
-            .request_timeout(Some(REQUEST))
-            .operation_timeout(Some(REQUEST));
+            .request_timeout(Some(REQUEST_TIMEOUT))
+            .operation_timeout(Some(REQUEST_TIMEOUT));
         for result in self.admin.client.delete_topics(&[&self.name], &options).await? {
             result.map_err(|(_, code)| KafkaError::AdminOp(code))?;
         }

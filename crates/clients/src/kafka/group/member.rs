@@ -38,7 +38,7 @@ const REFRESH_MS: &str = "5000";
 /// How long a pipeline may drain before the group hands it on anyway. Its next machine then stands by until the drain
 /// ends. Without a limit, one stuck sink would hold up all other pipelines that move.
 const HAND_OVER: Duration = Duration::from_secs(2);
-const POLL: Duration = Duration::from_millis(100);
+const POLL_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// The channels to the process. They outlive a consumer.
 #[derive(Debug, Clone)]
@@ -145,7 +145,7 @@ fn poll_until_stopped(
             }
         }
         // The context has already seen any error that this call returns.
-        let _ = consumer.poll(POLL);
+        let _ = consumer.poll(POLL_TIMEOUT);
         // The share also changes with time.
         context.update_and_publish_assignment(|_| {});
     }
@@ -162,7 +162,7 @@ fn leave_and_drop_consumer(mut consumer: Arc<MemberConsumer>) {
     }
     // The exchange holds the consumer during each of its requests.
     while let Err(shared) = Arc::try_unwrap(consumer) {
-        let _ = shared.poll(POLL / 10);
+        let _ = shared.poll(POLL_TIMEOUT / 10);
         consumer = shared;
     }
 }

@@ -14,9 +14,9 @@ use super::member::{MemberChannels, MemberTasks};
 use super::{GroupChannels, GroupCluster};
 use crate::certificate_renewal::CertificateFileStamps;
 
-const LOOK: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// How long the process waits for Kafka to hear that it leaves.
-const LEAVING: Duration = Duration::from_secs(2);
+const LEAVE_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Debug)]
 pub struct GroupMembership(AbortOnDropHandle<()>);
@@ -62,7 +62,7 @@ impl GroupMembership {
 
     /// Waits until the machine has left the group. Without Kafka's answer, its membership ends by the session timeout.
     pub async fn wait_until_left(self) {
-        let _ = timeout(LEAVING, self.0).await;
+        let _ = timeout(LEAVE_TIMEOUT, self.0).await;
     }
 }
 
@@ -74,7 +74,7 @@ async fn maintain_membership(
     stop: CancellationToken,
 ) {
     let mut certificates = CertificateFileStamps::from_kafka_config(&place.kafka);
-    while stop.run_until_cancelled(sleep(LOOK)).await.is_some() {
+    while stop.run_until_cancelled(sleep(POLL_INTERVAL)).await.is_some() {
         let is_outdated = settings.has_changed().unwrap_or(false) || certificates.have_changed();
         // A new consumer makes the pipelines move, so a consumer that works is kept.
         if channels.view.borrow().not_ready_because.is_none() || !is_outdated {
@@ -85,7 +85,7 @@ async fn maintain_membership(
         match MemberTasks::start(place.clone(), channels.clone()) {
             Ok(new) => {
                 tracing::info!("joining the group again, with the changed login or certificate");
-                let _ = timeout(LEAVING, std::mem::replace(&mut tasks, new).leave_group()).await;
+                let _ = timeout(LEAVE_TIMEOUT, std::mem::replace(&mut tasks, new).leave_group()).await;
             }
             Err(error) => tracing::warn!(error, "cannot create the Kafka client for the group"),
         }

@@ -17,11 +17,11 @@ use crate::kafka::native::creation::TopicCreationMode;
 
 pub(super) const JOINING: &str = "this machine has not joined the group yet";
 /// How often Kafka is asked while the group works. Each rebalance also causes a request.
-const CALM: Duration = Duration::from_secs(30);
+const STABLE_POLL_INTERVAL: Duration = Duration::from_secs(30);
 /// How often Kafka is asked while pipelines move, or while something is wrong.
-const BUSY: Duration = Duration::from_secs(2);
+const UNSTABLE_POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// A pipeline is without a machine for a moment whenever it moves. After this time, that is a fault.
-const LONGEST_MOVE: Duration = Duration::from_secs(30);
+const MAX_MOVE: Duration = Duration::from_secs(30);
 
 /// The consumer's own knowledge of its membership.
 #[derive(Debug, Clone, Default)]
@@ -75,7 +75,7 @@ impl GroupMonitor {
             self.publish_group_view(&offered, missing_topic, described);
             let is_calm = self.unassigned.is_empty() && self.view.borrow().not_ready_because.is_none();
             tokio::select! {
-                () = sleep(if is_calm { CALM } else { BUSY }) => {}
+                () = sleep(if is_calm { STABLE_POLL_INTERVAL } else { UNSTABLE_POLL_INTERVAL }) => {}
                 Ok(()) = self.offered.changed() => {}
                 Ok(()) = self.state.changed() => {}
                 Ok(()) = self.compared.changed() => {}
@@ -130,13 +130,10 @@ impl GroupMonitor {
             )
         };
         self.unassigned = offered.iter().filter(|name| !has_machine(name)).map(since).collect();
-        let orphan = self
-            .unassigned
-            .iter()
-            .find(|(_, since)| since.elapsed() >= LONGEST_MOVE);
+        let orphan = self.unassigned.iter().find(|(_, since)| since.elapsed() >= MAX_MOVE);
         let orphan = orphan.map(|(name, _)| {
             format!(
-                "Kafka has given pipeline `{name}` to no machine for {LONGEST_MOVE:?}. Remedy: look for a machine \
+                "Kafka has given pipeline `{name}` to no machine for {MAX_MOVE:?}. Remedy: look for a machine \
                  that joins again and again, and allow each machine's user to describe the topic `{}`",
                 self.place.name.control_topic(name)
             )

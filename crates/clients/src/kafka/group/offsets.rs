@@ -12,7 +12,7 @@ use tailpost_core::status::group_view::PipelineNames;
 
 use super::GroupName;
 use super::announcement::{Announcements, decode};
-use crate::kafka::metadata::REQUEST;
+use crate::kafka::metadata::REQUEST_TIMEOUT;
 
 /// The announcements for each pipeline that has any. This call blocks.
 pub(super) fn read_announcements<C: ConsumerContext>(
@@ -27,7 +27,7 @@ pub(super) fn read_announcements<C: ConsumerContext>(
     for name in pipelines {
         partitions.add_partition(&group.control_topic(name), 0);
     }
-    let offsets = consumer.committed_offsets(partitions, REQUEST)?;
+    let offsets = consumer.committed_offsets(partitions, REQUEST_TIMEOUT)?;
     let stored = offsets.elements().into_iter();
     let stored =
         stored.filter_map(|offset| Some((group.pipeline_for_topic(offset.topic())?, decode(offset.metadata())?)));

@@ -23,9 +23,9 @@ use crate::http::oauth;
 use crate::kafka::brokers::BootstrapBrokers;
 
 const FIRST_WAIT: Duration = Duration::from_millis(250);
-const LONGEST_WAIT: Duration = Duration::from_secs(10);
+const MAX_WAIT: Duration = Duration::from_secs(10);
 /// The shortest time between two tokens while the brokers refuse them.
-const LOOK: Duration = Duration::from_secs(5);
+const TOKEN_RETRY_INTERVAL: Duration = Duration::from_secs(5);
 /// For how long after an expired token was replaced a broker's refusal may still be about that token.
 const LATE_REFUSAL: Duration = Duration::from_secs(30);
 
@@ -251,7 +251,7 @@ impl TokenRenewer {
 
 /// Fetches a new token whenever half of the last one's life is over, or a broker has refused it.
 async fn keep_token_renewed(feed: Weak<TokenRenewer>, login: KafkaLogin) {
-    let (mut backoff, mut encodes) = (Backoff::with_doubling_delay(FIRST_WAIT, LONGEST_WAIT), false);
+    let (mut backoff, mut encodes) = (Backoff::with_doubling_delay(FIRST_WAIT, MAX_WAIT), false);
     loop {
         let asked = SystemTime::now();
         let (fetched, extensions) = match &login {
@@ -279,7 +279,7 @@ async fn keep_token_renewed(feed: Weak<TokenRenewer>, login: KafkaLogin) {
         }
         // Tokens end by the wall clock, which also moves while the machine is suspended.
         while let Ok(rest) = next.duration_since(SystemTime::now()) {
-            sleep(rest.min(LOOK)).await;
+            sleep(rest.min(TOKEN_RETRY_INTERVAL)).await;
             if feed
                 .upgrade()
                 .is_some_and(|feed| std::mem::take(&mut feed.lock_state().is_refused))

@@ -10,7 +10,7 @@ use rdkafka::error::RDKafkaErrorCode;
 
 use super::owned::OwnedNativePtr;
 use super::queue::NativeQueue;
-use crate::kafka::metadata::REQUEST;
+use crate::kafka::metadata::REQUEST_TIMEOUT;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum TopicCreationMode {
@@ -203,8 +203,8 @@ fn create_admin_options(
     Ok(options)
 }
 
-/// A timeout of `requests` times [`REQUEST`], in milliseconds. The client waits one [`REQUEST`] longer than the broker,
+/// A timeout of `requests` times [`REQUEST_TIMEOUT`], in milliseconds. The client waits one [`REQUEST_TIMEOUT`] longer than the broker,
 /// and this module one longer than the client.
 pub(super) fn multiplied_request_timeout_ms(requests: u32) -> c_int {
-    c_int::try_from((REQUEST * requests).as_millis()).unwrap_or(c_int::MAX)
+    c_int::try_from((REQUEST_TIMEOUT * requests).as_millis()).unwrap_or(c_int::MAX)
 }

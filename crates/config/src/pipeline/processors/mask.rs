@@ -111,7 +111,7 @@ enum ActionKind {
 
 /// A hash key shorter than this gets a warning. An attacker can find a short key by brute force, and then test guesses
 /// for the masked values.
-const LEAST_KEY_BYTES: usize = 16;
+const MIN_KEY_BYTES: usize = 16;
 
 pub(crate) fn mask_section() -> Section<MaskConfig> {
     MaskKeys::section()
@@ -222,9 +222,9 @@ fn hash_secret_parser() -> ConfigValueParser<SecretString> {
         if key.is_empty() {
             return Err(reader.report_unexpected_value(field, EXPECTED, "empty text".to_owned()));
         }
-        if key.len() < LEAST_KEY_BYTES {
+        if key.len() < MIN_KEY_BYTES {
             let message = format!(
-                "the key is shorter than {LEAST_KEY_BYTES} bytes: an attacker can find it by brute force, and then \
+                "the key is shorter than {MIN_KEY_BYTES} bytes: an attacker can find it by brute force, and then \
                  guess the masked values"
             );
             reader.add_warning(field, message);

@@ -57,7 +57,7 @@ const OURS: [(&str, &str); 31] = [
 
 /// Maximum number of in-flight requests per connection. With more, librdkafka's idempotent producer cannot keep the
 /// order.
-const MOST_IN_FLIGHT: i64 = 5;
+const MAX_IN_FLIGHT: i64 = 5;
 
 /// The range that librdkafka allows for the transaction timeout, in milliseconds. A broker also caps it at
 /// `transaction.max.timeout.ms`, 15 minutes by default.
@@ -204,7 +204,7 @@ fn read_librdkafka_properties(
             let value = match name {
                 "" => return Err(reader.refuse_key(&field, "expected a librdkafka property")),
                 "max.in.flight" | "max.in.flight.requests.per.connection" => {
-                    read_maybe_quoted_integer(reader, &field, 1..=MOST_IN_FLIGHT)?.to_string()
+                    read_maybe_quoted_integer(reader, &field, 1..=MAX_IN_FLIGHT)?.to_string()
                 }
                 TRANSACTION_TIMEOUT => transaction_timeout_parser().read(reader, &field)?,
                 PARTITIONER => partitioner_parser().read(reader, &field)?,

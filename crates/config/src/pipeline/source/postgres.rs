@@ -53,7 +53,7 @@ keys! {
 
 impl PostgresSourceConfig {
     /// The most characters in a slot's name.
-    pub const LONGEST_SLOT: usize = 63;
+    pub const MAX_SLOT: usize = 63;
 
     /// The name of the slot and of the publication, for a file that sets none. Servers store it, so it may never change.
     ///
@@ -186,7 +186,7 @@ fn slot_name_parser() -> ConfigValueParser<String> {
     const SLOT: &str = "a slot name of a-z, 0-9 and `_`, 1 to 63 characters";
     validated_text(describe_text_format("name", "^[a-z0-9_]{1,63}$"), SLOT, |name| {
         let legal = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'_';
-        (1..=PostgresSourceConfig::LONGEST_SLOT).contains(&name.len()) && name.bytes().all(legal)
+        (1..=PostgresSourceConfig::MAX_SLOT).contains(&name.len()) && name.bytes().all(legal)
     })
 }
 

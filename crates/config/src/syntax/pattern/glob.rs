@@ -12,7 +12,7 @@ use tailpost_core::scope::is_superset_pattern;
 use super::PatternError;
 
 /// `globset` panics if a pattern outgrows the size limit of its regular expression.
-const LONGEST_COMPILED: usize = 1024;
+const MAX_COMPILED: usize = 1024;
 
 #[derive(Debug, Clone)]
 pub(super) struct Glob {
@@ -37,7 +37,7 @@ impl Glob {
             return Err(PatternError::Empty);
         }
         let literal = !text.contains(['*', '%', '?']);
-        let compiled = (!literal && text.len() <= LONGEST_COMPILED).then(|| compile(text));
+        let compiled = (!literal && text.len() <= MAX_COMPILED).then(|| compile(text));
         Ok(Self {
             text: text.to_owned(),
             literal,

@@ -199,7 +199,7 @@ impl DatumWriter<'_, '_> {
     ) -> Result<BranchVerdict, ValueMismatch> {
         let (value_start, kept_length) = (self.reader.clone(), self.out.len());
         let mut fitting: Option<BranchCandidate> = None;
-        let (mut nearest, mut most_bytes_read) = (candidates[0], 0);
+        let (mut nearest, mut max_bytes_read) = (candidates[0], 0);
         for &candidate in candidates {
             if fitting.is_some_and(|fitting| fitting.rank < candidate.rank) {
                 break;
@@ -213,8 +213,8 @@ impl DatumWriter<'_, '_> {
             if fits && let Some(first) = fitting.replace(candidate) {
                 return Ok(BranchVerdict::Ambiguous(first, candidate));
             }
-            if bytes_read >= most_bytes_read {
-                (nearest, most_bytes_read) = (candidate, bytes_read);
+            if bytes_read >= max_bytes_read {
+                (nearest, max_bytes_read) = (candidate, bytes_read);
             }
         }
         Ok(BranchVerdict::Best(fitting.unwrap_or(nearest)))

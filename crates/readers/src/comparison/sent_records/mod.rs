@@ -15,8 +15,8 @@ use tailpost_core::record::Record;
 use tailpost_factories::sources;
 use tailpost_processors::{ProcessError, ProcessOutcome, ProcessorChain};
 
-pub const MOST_ROWS: usize = 1_000;
-pub const MOST_ROW_BYTES: usize = 8 << 20;
+pub const MAX_ROWS: usize = 1_000;
+pub const MAX_ROW_BYTES: usize = 8 << 20;
 
 /// The newest rows of the first outbox, the newest first. `None` if they cannot be read.
 pub async fn read_newest_rows(pipeline: &Pipeline) -> Option<Vec<ChangeEvent>> {
@@ -28,14 +28,14 @@ pub async fn select_newest_rows(pipeline: &Pipeline, condition: Option<&str>) ->
     const FEW: usize = 20;
     let few = Box::pin(select_rows(pipeline, condition, FEW)).await?;
     let bytes: usize = few.events.iter().map(ChangeEvent::byte_len).sum();
-    if few.is_complete || bytes >= MOST_ROW_BYTES {
+    if few.is_complete || bytes >= MAX_ROW_BYTES {
         return Some(few);
     }
     drop(few);
     Box::pin(select_rows(
         pipeline,
         condition,
-        MOST_ROWS.min(2 * FEW * MOST_ROW_BYTES / bytes.max(1)),
+        MAX_ROWS.min(2 * FEW * MAX_ROW_BYTES / bytes.max(1)),
     ))
     .await
 }
@@ -45,7 +45,7 @@ async fn select_rows(pipeline: &Pipeline, condition: Option<&str>, most: usize) 
     let sample = sampler
         .sample_next_table(WantedRows {
             most,
-            most_bytes: MOST_ROW_BYTES,
+            max_bytes: MAX_ROW_BYTES,
             condition,
         })
         .await;

@@ -17,7 +17,7 @@ use crate::relay::news::{RefusedRecord, RelayUpdate, SentRecord, SkippedEvent};
 
 /// The watermark stops once this many entries are waiting to be written. The in-flight limits then bound the memory
 /// use.
-const MOST_UNWRITTEN: u64 = 4096;
+const MAX_UNWRITTEN: u64 = 4096;
 
 /// One relay's pending audit entries, and the progress that waits for them to be written.
 #[derive(Debug)]
@@ -207,7 +207,7 @@ impl AuditGate {
 
     /// Whether the backlog of unwritten entries is small enough for the watermark to advance.
     pub(super) fn has_room(&self) -> bool {
-        self.unwritten_count() < MOST_UNWRITTEN
+        self.unwritten_count() < MAX_UNWRITTEN
     }
 
     /// Number of entries that were handed to the writer and are not written yet.

@@ -31,7 +31,7 @@ impl DeadLetterNoticeListener {
     }
 
     fn add_dead_letter(&mut self, seq: Seq, dead_letter: &DeadLetter) {
-        if self.pending.len() < notices::MOST {
+        if self.pending.len() < notices::MAX {
             self.pending.insert(seq, self.notices.build_notice(dead_letter));
         }
     }

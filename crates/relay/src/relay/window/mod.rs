@@ -25,7 +25,7 @@ const GATHERING: usize = 1024;
 /// How long a busy relay lets acknowledgements accumulate. Without this delay, a relay with a full window would wake
 /// for each acknowledgement and send one event. Three threads would wake each other per event, and the sink's batches
 /// would be tiny.
-pub(super) const GATHER: Duration = Duration::from_millis(1);
+pub(super) const ACK_BATCH_DELAY: Duration = Duration::from_millis(1);
 
 /// The in-flight window: the records that were sent and are not settled yet, in the order of sending.
 #[derive(Debug)]
@@ -362,7 +362,7 @@ impl InFlightWindow {
     /// accumulate. Cancel safe.
     pub async fn wait_for_delivery_report(&self) {
         if self.should_batch_delivery_reports() {
-            sleep(GATHER).await;
+            sleep(ACK_BATCH_DELAY).await;
         }
         self.shared.changed.notified().await;
     }

@@ -11,7 +11,7 @@ use super::timing::{RetryPause, Turn};
 use crate::direct::messages::{Address, Answer, ClusterView, Code, RequestBody};
 
 /// A broker that is silent for this long may be frozen, so another one is asked.
-const SILENCE: Duration = Duration::from_secs(2);
+const METADATA_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Default)]
 pub(super) struct LeaderSearch {
@@ -41,13 +41,13 @@ impl Machine {
                 .map(|batch| batch.begun_at)
                 .max(self.search.asked_at);
             turn.has_reached(match partition.leader.broker {
-                Some(_) => silent_since.map(|since| since + SILENCE),
+                Some(_) => silent_since.map(|since| since + METADATA_TIMEOUT),
                 None => partition.pause.until,
             })
         });
         let is_refresh_due = self.search.lacks_idle_leader
             && !self.busy.is_empty()
-            && self.search.asked_at.is_none_or(|at| turn.now >= at + SILENCE);
+            && self.search.asked_at.is_none_or(|at| turn.now >= at + METADATA_TIMEOUT);
         if (is_in_doubt || is_refresh_due || turn.needs_any_broker)
             && turn.has_reached(self.search.pause.until)
             && let Some(broker) = self.broker_for_question()
@@ -59,7 +59,7 @@ impl Machine {
             self.search.questions += 1;
             self.search.lacks_idle_leader = false;
             self.search.asked_at = Some(turn.now);
-            self.search.pause.until = Some(turn.now + SILENCE);
+            self.search.pause.until = Some(turn.now + METADATA_TIMEOUT);
             turn.has_reached(self.search.pause.until);
             turn.send(broker, RequestBody::Metadata(topics.into_iter().collect()));
         }

@@ -11,7 +11,7 @@ use crate::direct::batch::OpenBatch;
 use crate::direct::messages::{Identity, Leader, PartitionName};
 
 /// How long the brokers may take to learn of a new partition. After that, it counts as deleted.
-const SPREADING: Duration = Duration::from_secs(5);
+const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The records of a batch, without their bytes.
 pub(in crate::direct) struct Contents {
@@ -128,6 +128,6 @@ impl Partition {
 
     /// Notes that a broker does not know the partition. Returns whether waiting can still help.
     pub(super) fn may_still_appear(&mut self, now: Instant) -> bool {
-        now - *self.unknown_since.get_or_insert(now) < SPREADING
+        now - *self.unknown_since.get_or_insert(now) < PROPAGATION_TIMEOUT
     }
 }

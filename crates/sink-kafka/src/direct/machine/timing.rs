@@ -6,7 +6,7 @@ use crate::direct::messages::{Address, Request, RequestBody};
 
 /// The first pause is short, because a transaction usually finds its predecessor not quite finished.
 const FIRST_PAUSE: Duration = Duration::from_millis(2);
-const LONGEST_PAUSE: Duration = Duration::from_secs(1);
+const MAX_PAUSE: Duration = Duration::from_secs(1);
 const GROWTH: f64 = 1.4;
 
 /// One look at all that waits.
@@ -56,13 +56,13 @@ pub(super) struct RetryPause {
 
 impl RetryPause {
     pub(super) fn begin(&mut self, now: Instant) {
-        self.length = self.length.mul_f64(GROWTH).clamp(FIRST_PAUSE, LONGEST_PAUSE);
+        self.length = self.length.mul_f64(GROWTH).clamp(FIRST_PAUSE, MAX_PAUSE);
         self.until = Some(now + self.length);
     }
 
     /// A broker that does not answer may limit new connections, so the short pauses are left out.
     pub(super) fn begin_after_no_answer(&mut self, now: Instant) {
-        self.length = self.length.max(LONGEST_PAUSE / 20);
+        self.length = self.length.max(MAX_PAUSE / 20);
         self.begin(now);
     }
 }

@@ -12,9 +12,9 @@ use crate::direct::messages::{Address, Answer, Code, Identity, PartitionName, Re
 
 /// A broker handles one request of a connection at a time, and waits for its replicas in each. So each request in flight
 /// has its own connection.
-const MOST_REQUESTS: usize = 4;
+const MAX_REQUESTS: usize = 4;
 /// A further request waits this long for the answer to the last one. So a quick broker gets few, large requests.
-const STAGGER: Duration = Duration::from_millis(2);
+const NEXT_REQUEST_DELAY: Duration = Duration::from_millis(2);
 /// With this many partitions waiting or in flight, a broker loses more time to small requests than they save.
 const BUSY_PARTITIONS: usize = 6;
 /// Near replicas answer within this time, so they get one request at a time. A distant broker still gets several.
@@ -33,7 +33,7 @@ impl BrokerLoad {
     fn next_request_at(&self, waiting_partitions: usize) -> Option<Instant> {
         let is_busy = self.partitions_in_flight + waiting_partitions >= BUSY_PARTITIONS;
         let last = self.last_request_at.filter(|_| self.requests > 0)?;
-        Some(last + if is_busy { BUSY_STAGGER } else { STAGGER })
+        Some(last + if is_busy { BUSY_STAGGER } else { NEXT_REQUEST_DELAY })
     }
 }
 
@@ -98,7 +98,7 @@ impl Machine {
     fn should_send(&self, broker: &Address, indexes: &[usize], turn: &mut Turn) -> bool {
         let unused = BrokerLoad::default();
         let load = self.brokers.get(broker).unwrap_or(&unused);
-        if indexes.is_empty() || load.requests >= MOST_REQUESTS || !turn.has_reached(load.throttled_until) {
+        if indexes.is_empty() || load.requests >= MAX_REQUESTS || !turn.has_reached(load.throttled_until) {
             return false;
         }
         let mut partitions = indexes.iter().map(|index| &self.partitions[*index]);

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::MOST_PRODUCERS;
+use super::MAX_PRODUCERS;
 
 /// The connection of one producer to one broker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -46,7 +46,7 @@ struct ConnectionLoad {
 
 /// The load of each producer's connection, by broker.
 #[derive(Debug, Default)]
-pub(super) struct ConnectionLoads(BTreeMap<i32, [ConnectionLoad; MOST_PRODUCERS]>);
+pub(super) struct ConnectionLoads(BTreeMap<i32, [ConnectionLoad; MAX_PRODUCERS]>);
 
 impl ConnectionLoads {
     /// Counts a group on the least busy connection to the partition's leader, and returns that connection. If several

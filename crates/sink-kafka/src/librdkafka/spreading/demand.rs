@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::MOST_PRODUCERS;
+use super::MAX_PRODUCERS;
 
-const SLOT: Duration = Duration::from_millis(100);
+const SLOT_DURATION: Duration = Duration::from_millis(100);
 const SLOTS: usize = 10;
 /// A load counts only if it is reached in this many slots. So a single burst adds no producer.
 const SUSTAINED: usize = 4;
@@ -16,7 +16,7 @@ pub(super) struct ProducerDemand {
     peaks: [usize; SLOTS],
     slot_began: Instant,
     /// When each producer was last needed.
-    needed_at: [Option<Instant>; MOST_PRODUCERS],
+    needed_at: [Option<Instant>; MAX_PRODUCERS],
 }
 
 impl ProducerDemand {
@@ -24,13 +24,13 @@ impl ProducerDemand {
         Self {
             peaks: [0; SLOTS],
             slot_began: now,
-            needed_at: [None; MOST_PRODUCERS],
+            needed_at: [None; MAX_PRODUCERS],
         }
     }
 
     /// Notes that a group is sent. With it, its broker has `groups` in flight.
     pub(super) fn note_groups_at_one_broker(&mut self, groups: usize, now: Instant) {
-        let passed = (now - self.slot_began).div_duration_f64(SLOT) as usize;
+        let passed = (now - self.slot_began).div_duration_f64(SLOT_DURATION) as usize;
         if passed > 0 {
             let passed = passed.min(SLOTS);
             self.peaks.rotate_right(passed);
@@ -41,7 +41,7 @@ impl ProducerDemand {
             self.peaks[0] = groups;
             let mut peaks = self.peaks;
             peaks.sort_unstable();
-            let needed = peaks[SLOTS - SUSTAINED].min(MOST_PRODUCERS);
+            let needed = peaks[SLOTS - SUSTAINED].min(MAX_PRODUCERS);
             self.needed_at[..needed].fill(Some(now));
         }
     }
@@ -76,7 +76,7 @@ mod tests {
             (1, 10, 1),
             (3, 10, 3),
             (3, 200, 3),
-            (100, 10, MOST_PRODUCERS),
+            (100, 10, MAX_PRODUCERS),
             (100, 500, 1),
             (100, 5000, 1),
         ] {
@@ -88,7 +88,7 @@ mod tests {
 
     #[test]
     fn the_need_for_producers_ends_one_period_after_the_load() {
-        let (mut demand, now) = demand_after_a_minute(5, SLOT);
+        let (mut demand, now) = demand_after_a_minute(5, SLOT_DURATION);
         assert_eq!(demand.producers_needed_within(MINUTE, now + MINUTE), 5);
         demand.note_groups_at_one_broker(5, now + 2 * MINUTE);
         assert_eq!(demand.producers_needed_within(MINUTE, now + 2 * MINUTE), 1);

@@ -12,7 +12,7 @@ use rdkafka::config::RDKafkaLogLevel;
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 use rdkafka::metadata::MetadataBroker;
 use rdkafka::producer::{DeliveryResult, Producer as _, ProducerContext, PurgeConfig};
-use tailpost_clients::kafka::metadata::{BrokerQuestion, REQUEST, repeat_until_advertised_broker_answers};
+use tailpost_clients::kafka::metadata::{BrokerQuestion, REQUEST_TIMEOUT, repeat_until_advertised_broker_answers};
 use tailpost_clients::kafka::native::queue::{NativeQueue, SignalPipe, SignallingQueue};
 use tailpost_clients::kafka::native::topic_handle::TopicHandle;
 use tailpost_clients::kafka::native::tuning::ThrottleListener;
@@ -20,7 +20,7 @@ use tailpost_sink::KafkaSinkError;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
 
-use super::MOST_THREADS;
+use super::MAX_THREADS;
 use crate::client::SinkProducerContext;
 use crate::librdkafka::first_record::LastWrite;
 use crate::librdkafka::linger::FlushTrigger;
@@ -57,7 +57,7 @@ pub(super) enum ExtraProducerError {
     #[error("a further connection to the brokers gets no answer: {0}")]
     NoAnswer(RDKafkaErrorCode),
     #[error(
-        "the further producers of this process have all {MOST_THREADS} threads that they may have, so this sink's events wait \
+        "the further producers of this process have all {MAX_THREADS} threads that they may have, so this sink's events wait \
          longer. Remedy: move some busy pipelines to another process"
     )]
     NoThreads,
@@ -82,7 +82,7 @@ impl ExtraProducer {
         let producer = Arc::new(parts.settings.create_client(parts.batch_size, context)?);
         let client = producer.client();
         repeat_until_advertised_broker_answers(|limit| client.fetch_metadata(Some(topic), limit));
-        let metadata = client.fetch_metadata(Some(topic), REQUEST).map_err(|error| {
+        let metadata = client.fetch_metadata(Some(topic), REQUEST_TIMEOUT).map_err(|error| {
             ExtraProducerError::NoAnswer(error.rdkafka_error_code().unwrap_or(RDKafkaErrorCode::Unknown))
         })?;
         let brokers = BrokerQuestion {

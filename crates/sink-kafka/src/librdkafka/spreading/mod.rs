@@ -30,9 +30,9 @@ use tokio::time::Instant;
 use crate::client::configured_client_property;
 
 /// The most producers of one sink, including the main one.
-const MOST_PRODUCERS: usize = 8;
+const MAX_PRODUCERS: usize = 8;
 /// The most threads that the extra producers of all pipelines have together.
-const MOST_THREADS: usize = 128;
+const MAX_THREADS: usize = 128;
 /// A producer has a thread for each broker, and this many more.
 const OWN_THREADS: u32 = 2;
 /// An extra producer stays this long after it was last needed, because the brokers remember each new one for a day.
@@ -40,19 +40,19 @@ const KEEP_UNNEEDED: Duration = Duration::from_secs(10 * 60);
 /// The pause after a producer could not be added.
 const CONNECT_AGAIN_AFTER: Duration = Duration::from_secs(60);
 /// The interval between two looks for producers that are not needed, or get no answer.
-const LOOK: Duration = Duration::from_secs(1);
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// While a connection gets no answer, the producers ask for metadata again after this many looks.
 const LOOKS_BETWEEN_QUESTIONS: u32 = 3;
 /// The sink restarts if a connection gets no answer for this many looks, and no cause is known. That is longer than the
 /// election of a new leader takes, and than the 45 s for which a leader may wait for a slow replica.
-const MOST_SILENT_LOOKS: u32 = 50;
+const MAX_SILENT_LOOKS: u32 = 50;
 
 /// The threads that extra producers may still start. All pipelines share them.
 struct ThreadBudget(Arc<Semaphore>);
 
 impl Default for ThreadBudget {
     fn default() -> Self {
-        Self(Arc::new(Semaphore::new(MOST_THREADS)))
+        Self(Arc::new(Semaphore::new(MAX_THREADS)))
     }
 }
 
@@ -105,7 +105,7 @@ impl ExtraProducers {
         self.demand
             .note_groups_at_one_broker(self.loads.groups_at_broker_of(connection), now);
         let may_connect = self.connecting.is_none() && self.failed_at.is_none_or(|at| now - at >= CONNECT_AGAIN_AFTER);
-        if may_connect && self.demand.producers_needed_within(LOOK, now) > 1 + self.producers.len() {
+        if may_connect && self.demand.producers_needed_within(CHECK_INTERVAL, now) > 1 + self.producers.len() {
             self.start_connecting(topic);
         }
         connection
@@ -138,7 +138,7 @@ impl ExtraProducers {
         let now = Instant::now();
         self.add_connected_producer();
         self.producers.iter().for_each(ExtraProducer::handle_reports);
-        if now - self.looked_at >= LOOK {
+        if now - self.looked_at >= CHECK_INTERVAL {
             self.looked_at = now;
             self.close_unneeded_producers(now);
             let silent_looks = self.loads.look_for_silent_connection();
@@ -233,9 +233,9 @@ impl ExtraProducers {
         } else {
             0
         };
-        if self.unexplained_looks == MOST_SILENT_LOOKS {
+        if self.unexplained_looks == MAX_SILENT_LOOKS {
             main.request_sink_restart(format!(
-                "one of the connections to Kafka at {} has had no answer for {MOST_SILENT_LOOKS} s; the records in \
+                "one of the connections to Kafka at {} has had no answer for {MAX_SILENT_LOOKS} s; the records in \
                  flight are sent again",
                 main.bootstrap.brokers()
             ));

@@ -10,11 +10,11 @@ use tokio::time::Instant;
 use super::method::OrderedBatchMethod;
 use crate::nats::answers::parse_acknowledging_stream;
 
-const MOST_SUBJECTS: usize = 10_000;
+const MAX_SUBJECTS: usize = 10_000;
 /// A stream's settings are read again after this time while a key is busy. They are trusted for twice as long.
 pub(super) const SETTINGS_AGE: Duration = Duration::from_secs(5);
 /// A lowered limit doubles after each such time without a run, so that runs are tried again.
-const RECOVERY: Duration = Duration::from_millis(250);
+const RECOVERY_INTERVAL: Duration = Duration::from_millis(250);
 
 #[derive(Debug, Default)]
 pub(in crate::nats) struct KnownStreams {
@@ -50,7 +50,7 @@ pub(in crate::nats) struct OrderedBatchPlan {
 
 impl KnownStream {
     fn ordered_batch_limit(&self, now: Instant) -> usize {
-        let doublings = (now - self.last_run).as_millis() / RECOVERY.as_millis();
+        let doublings = (now - self.last_run).as_millis() / RECOVERY_INTERVAL.as_millis();
         self.longest_run.saturating_mul(1 << doublings.min(10))
     }
 }
@@ -61,10 +61,10 @@ impl KnownStreams {
         if !self.stream_of_subject.contains_key(subject)
             && let Some(stream) = parse_acknowledging_stream(answer)
         {
-            if self.stream_of_subject.len() >= MOST_SUBJECTS {
+            if self.stream_of_subject.len() >= MAX_SUBJECTS {
                 self.stream_of_subject.clear();
             }
-            if self.streams.len() >= MOST_SUBJECTS {
+            if self.streams.len() >= MAX_SUBJECTS {
                 self.streams.clear();
             }
             self.stream_of_subject.insert(Arc::clone(subject), stream.into());

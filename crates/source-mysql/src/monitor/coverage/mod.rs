@@ -31,11 +31,11 @@ use crate::history::schema::TablePresence;
 
 /// Interval between two checks of the selected tables. DDL in the binlog also triggers a check; the interval catches
 /// changes that the binlog does not show.
-const PACE: Duration = Duration::from_secs(20);
+const CHECK_INTERVAL: Duration = Duration::from_secs(20);
 const PACE_WITH_FAULTS: Duration = Duration::from_secs(3);
 /// Delay between a DDL statement and the check of the tables, so that a migration's DROP followed by CREATE raises no
 /// alarm.
-const SETTLE: Duration = Duration::from_secs(1);
+const DDL_CHECK_DELAY: Duration = Duration::from_secs(1);
 
 /// A table or view that may match one of the configured table patterns.
 #[derive(Debug, Clone)]
@@ -73,10 +73,10 @@ pub(crate) async fn watch_selected_tables(
         let pace = if report.has_faults() {
             PACE_WITH_FAULTS
         } else {
-            progress_timeout.clamp(PACE_WITH_FAULTS, PACE)
+            progress_timeout.clamp(PACE_WITH_FAULTS, CHECK_INTERVAL)
         };
         if timeout(pace, ddl_seen.notified()).await.is_ok() {
-            sleep(SETTLE).await;
+            sleep(DDL_CHECK_DELAY).await;
         }
         let compared = async {
             let mut client = endpoint.connect().await?;
@@ -165,11 +165,11 @@ pub(crate) async fn list_tables_with_retries(
     selector: &ChangeSelector,
 ) -> Result<Vec<ListedTable>, MysqlError> {
     const FEWEST_REPEATS: u32 = 2;
-    const MOST_REPEATS: u32 = 20;
-    const PAUSE: Duration = Duration::from_millis(50);
+    const MAX_REPEATS: u32 = 20;
+    const POLL_INTERVAL: Duration = Duration::from_millis(50);
     let patterns = Vec::from_iter(selector.table_patterns());
     let mut tables = list_matching_tables(client, selector, &patterns).await?;
-    for repeats in 0..MOST_REPEATS {
+    for repeats in 0..MAX_REPEATS {
         let mut may_appear = false;
         for pattern in selector.table_patterns() {
             if !tables
@@ -187,7 +187,7 @@ pub(crate) async fn list_tables_with_retries(
         if !may_appear {
             break;
         }
-        sleep(PAUSE).await;
+        sleep(POLL_INTERVAL).await;
         tables = list_matching_tables(client, selector, &patterns).await?;
     }
     Ok(tables)

@@ -8,7 +8,7 @@ use crate::connection::catalog::{CatalogQuery, CatalogRows};
 use crate::history::schema::quoted_table_name;
 
 /// A hash can fill a BINARY column of up to this many bytes. The values of a longer column are padded.
-const LONGEST_HASH_BYTES: u32 = 64;
+const MAX_HASH_BYTES: u32 = 64;
 
 pub(super) const COLUMNS: CatalogQuery = CatalogQuery {
     action: "list the columns of an outbox table",
@@ -32,7 +32,7 @@ pub(super) fn find_column_problems(
         let [Some(column), Some(fixed_bytes), Some(nullability)] = &row[..] else {
             continue;
         };
-        let padded_bytes = fixed_bytes.parse().ok().filter(|bytes| *bytes > LONGEST_HASH_BYTES);
+        let padded_bytes = fixed_bytes.parse().ok().filter(|bytes| *bytes > MAX_HASH_BYTES);
         unsuitable.extend(padded_bytes.map(|bytes| zero_padded_column_warning(table, column, bytes, nullability)));
         columns.push(column.clone());
     }

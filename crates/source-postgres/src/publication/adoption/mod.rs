@@ -42,9 +42,9 @@ pub(crate) const MARKER_PREFIX: &str = "tailpost.adoption";
 pub(crate) const ROW_PREFIX: &str = "tailpost.adoption.row";
 
 const FIRST_PAUSE: Duration = Duration::from_millis(20);
-const LONGEST_PAUSE: Duration = Duration::from_secs(2);
+const MAX_PAUSE: Duration = Duration::from_secs(2);
 /// A longer wait for open transactions makes the pipeline not ready.
-const PATIENCE: Duration = Duration::from_secs(10);
+const LONG_WAIT_THRESHOLD: Duration = Duration::from_secs(10);
 
 pub(crate) fn is_add_table_message_prefix(prefix: &str) -> bool {
     matches!(prefix, MARKER_PREFIX | ROW_PREFIX)
@@ -124,7 +124,7 @@ impl TableAdopter<'_> {
             journal.transactions.clear();
         }
         let mut waits = HashMap::new();
-        let mut backoff = Backoff::with_doubling_delay(FIRST_PAUSE, LONGEST_PAUSE);
+        let mut backoff = Backoff::with_doubling_delay(FIRST_PAUSE, MAX_PAUSE);
         loop {
             let mut obstacles = Vec::new();
             let coverage = PublicationCoverage::read(&control, &self.starter.config, self.selector).await?;
@@ -157,7 +157,7 @@ impl TableAdopter<'_> {
                 wait.xids.retain(|xid| open.contains(xid));
                 if wait.xids.is_empty() {
                     self.finish_adding_table(&control, &mut journal, &table).await?;
-                } else if wait.since.elapsed() >= PATIENCE {
+                } else if wait.since.elapsed() >= LONG_WAIT_THRESHOLD {
                     obstacles.push(format!(
                         "events of the new table `{}` are held back until the open transactions {} end. Remedy: look \
                          for these ids in backend_xid of pg_stat_activity, and in pg_prepared_xacts",
@@ -365,7 +365,7 @@ pub(super) async fn wait_for_writers_then_invalidate_cache(
     publication: &str,
     relations: &[u32],
 ) -> Result<(), PostgresError> {
-    let mut warn_at = Some(Instant::now() + PATIENCE);
+    let mut warn_at = Some(Instant::now() + LONG_WAIT_THRESHOLD);
     for relation in relations {
         let mut xids = query_writer_xids(control, &[*relation], false).await?;
         while !xids.is_empty() {

@@ -33,18 +33,18 @@ use tailpost_config as config;
 use super::KafkaStoreError;
 use super::record::PARTITION;
 
-const REQUEST: Duration = Duration::from_secs(10);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long to wait for open transactions in the checkpoint topic. The next session waits again.
-const STABLE: Duration = Duration::from_secs(15);
-const LOOK: Duration = Duration::from_millis(50);
-const POLL: Duration = Duration::from_millis(100);
+const OPEN_TRANSACTION_TIMEOUT: Duration = Duration::from_secs(15);
+const RECHECK_INTERVAL: Duration = Duration::from_millis(50);
+const POLL_TIMEOUT: Duration = Duration::from_millis(100);
 /// How long the next record of a window may take.
-const WINDOW: Duration = Duration::from_secs(60);
+const NEXT_RECORD_TIMEOUT: Duration = Duration::from_secs(60);
 /// The number of offsets in the first window that is read, and the factor by which each further window grows.
 const FIRST_WINDOW: i64 = 1000;
 const GROWTH: i64 = 8;
 /// The most keys that [`read_latest_values`] returns.
-const MOST_KEYS: usize = 10_000;
+const MAX_KEYS: usize = 10_000;
 
 /// The value of the last committed record with this key; `None` if there is no such record. This call blocks.
 pub(super) fn read_last_committed_value(
@@ -86,7 +86,7 @@ fn is_topic_missing(
     reader: &CheckpointConsumer,
     topic: &str,
 ) -> Result<bool, KafkaStoreError> {
-    let metadata = reader.consumer().fetch_metadata(Some(topic), REQUEST);
+    let metadata = reader.consumer().fetch_metadata(Some(topic), REQUEST_TIMEOUT);
     let metadata = metadata.map_err(|error| to_store_error(kafka, topic, &error))?;
     let error = metadata.topics().first().and_then(|topic| topic.error());
     Ok(error == Some(RDKafkaRespErr::RD_KAFKA_RESP_ERR_UNKNOWN_TOPIC_OR_PART))
@@ -121,7 +121,7 @@ pub(super) fn read_latest_values(kafka: &config::KafkaConfig, topic: &str) -> Re
     let mut values = HashMap::new();
     let read = query_watermarks(kafka, &committed, topic).and_then(|(from, upto)| {
         OffsetRange { from, upto }.for_each_record(kafka, &committed, topic, |PolledRecord { key, value, .. }| {
-            if values.len() < MOST_KEYS || values.contains_key(&key) {
+            if values.len() < MAX_KEYS || values.contains_key(&key) {
                 values.insert(key, value);
             }
         })
@@ -216,7 +216,7 @@ fn query_watermarks(
     reader: &CheckpointConsumer,
     topic: &str,
 ) -> Result<(i64, i64), KafkaStoreError> {
-    let watermarks = reader.consumer().fetch_watermarks(topic, PARTITION, REQUEST);
+    let watermarks = reader.consumer().fetch_watermarks(topic, PARTITION, REQUEST_TIMEOUT);
     watermarks.map_err(|error| to_store_error(kafka, topic, &error))
 }
 
@@ -227,7 +227,7 @@ fn wait_for_stable_offset(
     topic: &str,
     end: i64,
 ) -> Result<(), KafkaStoreError> {
-    let deadline = Instant::now() + STABLE;
+    let deadline = Instant::now() + OPEN_TRANSACTION_TIMEOUT;
     loop {
         let (_, stable) = query_watermarks(kafka, committed, topic)?;
         if stable >= end {
@@ -240,7 +240,7 @@ fn wait_for_stable_offset(
                 end,
             });
         }
-        sleep(LOOK);
+        sleep(RECHECK_INTERVAL);
     }
 }
 
@@ -267,9 +267,9 @@ impl OffsetRange {
             .add_partition_offset(topic, PARTITION, Offset::Offset(self.from))
             .and_then(|()| reader.consumer().assign(&assignment));
         assigned.map_err(|error| to_store_error(kafka, topic, &error))?;
-        let mut deadline = Instant::now() + WINDOW;
+        let mut deadline = Instant::now() + NEXT_RECORD_TIMEOUT;
         while Instant::now() < deadline {
-            match reader.poll(POLL) {
+            match reader.poll(POLL_TIMEOUT) {
                 PollOutcome::Nothing => {}
                 // This case also covers a window whose remaining offsets hold only transaction markers.
                 PollOutcome::End { offset } if offset >= self.upto => return Ok(()),
@@ -284,7 +284,7 @@ impl OffsetRange {
                 PollOutcome::Record(record) if record.offset >= self.upto => return Ok(()),
                 PollOutcome::Record(record) => {
                     take(record);
-                    deadline = Instant::now() + WINDOW;
+                    deadline = Instant::now() + NEXT_RECORD_TIMEOUT;
                 }
                 // Ignore this error: the consumer group is not used.
                 PollOutcome::Failed(RDKafkaErrorCode::GroupAuthorizationFailed) => {}
@@ -297,7 +297,7 @@ impl OffsetRange {
         Err(KafkaStoreError::Unavailable {
             reason: format!(
                 "cannot read checkpoint topic `{topic}`: timed out after {} s",
-                WINDOW.as_secs()
+                NEXT_RECORD_TIMEOUT.as_secs()
             ),
         })
     }

@@ -26,11 +26,11 @@ use super::KafkaStoreError;
 use super::record::PARTITION;
 
 /// Time limit for one attempt to initialise transactions. The caller reports the wait and retries.
-const PATIENCE: Duration = Duration::from_secs(10);
+const INIT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Time limit for committing or aborting a save. A slower save is reported as a problem.
-const SAVE_PATIENCE: Duration = Duration::from_secs(5);
+const SAVE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Timeout of the request that checks whether any broker answers.
-const ANSWER: Duration = Duration::from_secs(2);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
 const BEGIN: &str = "begin to save checkpoints";
 const SAVE: &str = "save checkpoint";
@@ -112,7 +112,7 @@ impl PositionWriter {
         };
         let (asking, client) = (&writer.producer.context().asking, writer.producer.client());
         repeat_until_advertised_broker_answers(|limit| asking.fetch_metadata(client, Some(topic), limit));
-        let known = writer.retry_until_outcome_known(PATIENCE, init);
+        let known = writer.retry_until_outcome_known(INIT_TIMEOUT, init);
         match known {
             Ok(()) => Ok(writer),
             // Unlike in a save, a fatal error here can be retried: this producer has not begun, so it was not fenced.
@@ -148,7 +148,7 @@ impl PositionWriter {
             .producer
             .send(record)
             .map_err(|(error, _)| TransactionError::from(error));
-        let sent = sent.and_then(|()| self.retry_until_outcome_known(SAVE_PATIENCE, flush));
+        let sent = sent.and_then(|()| self.retry_until_outcome_known(SAVE_TIMEOUT, flush));
         self.abort()?;
         sent.map_err(|error| self.classify_error(BEGIN, error))
     }
@@ -158,7 +158,7 @@ impl PositionWriter {
         match self.pending {
             None => Ok(()),
             Some(PendingWrite::Abort) => self.abort(),
-            Some(PendingWrite::Commit) => match self.retry_until_outcome_known(SAVE_PATIENCE, commit_transaction) {
+            Some(PendingWrite::Commit) => match self.retry_until_outcome_known(SAVE_TIMEOUT, commit_transaction) {
                 Ok(()) => {
                     self.pending = None;
                     Ok(())
@@ -174,7 +174,7 @@ impl PositionWriter {
 
     fn abort(&mut self) -> Result<(), KafkaStoreError> {
         self.pending = Some(PendingWrite::Abort);
-        self.retry_until_outcome_known(SAVE_PATIENCE, abort)
+        self.retry_until_outcome_known(SAVE_TIMEOUT, abort)
             .map_err(|error| self.classify_error(SAVE, error))?;
         self.pending = None;
         Ok(())
@@ -215,11 +215,11 @@ impl PositionWriter {
                 return KafkaStoreError::Unusable { text };
             }
             // The client keeps refusing a topic until it has new metadata.
-            let _ = self
-                .producer
-                .context()
-                .asking
-                .fetch_metadata(self.producer.client(), Some(&self.topic), ANSWER);
+            let _ =
+                self.producer
+                    .context()
+                    .asking
+                    .fetch_metadata(self.producer.client(), Some(&self.topic), PROBE_TIMEOUT);
             return KafkaStoreError::Refused { text };
         }
         match (kind, code) {
@@ -246,7 +246,7 @@ impl PositionWriter {
 
     fn diagnose_unavailable(&self, action: &'static str, error: TransactionError) -> KafkaStoreError {
         let (client, asking) = (self.producer.client(), &self.producer.context().asking);
-        let answers = asking.fetch_metadata(client, None, ANSWER).is_ok();
+        let answers = asking.fetch_metadata(client, None, PROBE_TIMEOUT).is_ok();
         KafkaStoreError::Unavailable {
             reason: if answers {
                 if error.kind == TransactionErrorKind::Unfinished {

@@ -13,10 +13,10 @@ use tailpost_config::{CheckpointTopic, KafkaConfig};
 use tailpost_core::delivery::DeliveryError;
 use tokio_util::sync::CancellationToken;
 
-use super::{LockState, SILENCE, StateSender};
+use super::{LOCK_IDLE_TIMEOUT, LockState, StateSender};
 use crate::checkpoints::kafka::PARTITION;
 
-const POLL: Duration = Duration::from_millis(100);
+const POLL_TIMEOUT: Duration = Duration::from_millis(100);
 
 struct LockContext(StateSender);
 
@@ -54,7 +54,7 @@ pub(super) fn hold(
         ("group.protocol", "classic"),
         // With this strategy, a new member takes nothing from the holder.
         ("partition.assignment.strategy", "cooperative-sticky"),
-        ("session.timeout.ms", &SILENCE.as_millis().to_string()),
+        ("session.timeout.ms", &LOCK_IDLE_TIMEOUT.as_millis().to_string()),
         ("heartbeat.interval.ms", "500"),
         ("auto.offset.reset", "latest"),
     ];
@@ -63,7 +63,7 @@ pub(super) fn hold(
     consumer.subscribe(&[&topic.name]).map_err(rejected)?;
     while !stop.is_cancelled() {
         let code = consumer
-            .poll(POLL)
+            .poll(POLL_TIMEOUT)
             .and_then(|polled| polled.err()?.rdkafka_error_code());
         let remedy = match code {
             Some(RDKafkaErrorCode::GroupAuthorizationFailed) => "allow the user READ on that group",

@@ -11,11 +11,11 @@ use tailpost_core::delivery::DeliveryError;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
-use super::{LockState, SILENCE, StateSender};
+use super::{LOCK_IDLE_TIMEOUT, LockState, StateSender};
 use crate::shared::{SharedStoreClient, new_owner_id};
 
-const RENEWAL: Duration = Duration::from_secs(2);
-const LOOK: Duration = Duration::from_millis(500);
+const RENEWAL_INTERVAL: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 const FREE: &str = "free";
 
 pub(super) async fn hold(
@@ -44,7 +44,7 @@ async fn compete(store: &mut SharedStoreClient, owner: &str, state: &StateSender
         let mut is_own = store.save_checkpoint_if_owner(owner, &new_owner_id()).await?;
         while is_own {
             state.send_replace(Some(LockState::Own));
-            sleep(RENEWAL).await;
+            sleep(RENEWAL_INTERVAL).await;
             is_own = store
                 .save_checkpoint_if_owner(owner, &new_owner_id())
                 .await
@@ -52,7 +52,7 @@ async fn compete(store: &mut SharedStoreClient, owner: &str, state: &StateSender
         }
         state.send_replace(Some(LockState::Foreign));
         // The new owner may not have written yet.
-        sleep(RENEWAL).await;
+        sleep(RENEWAL_INTERVAL).await;
     }
 }
 
@@ -61,11 +61,11 @@ async fn wait_until_free(store: &mut SharedStoreClient, state: &StateSender) -> 
     while let Some(text) = store.read_checkpoint().await?.filter(|text| text != FREE) {
         if text != last {
             (last, since) = (text, Instant::now());
-        } else if since.elapsed() >= SILENCE {
+        } else if since.elapsed() >= LOCK_IDLE_TIMEOUT {
             break;
         }
         state.send_replace(Some(LockState::Foreign));
-        sleep(LOOK).await;
+        sleep(POLL_INTERVAL).await;
     }
     Ok(())
 }

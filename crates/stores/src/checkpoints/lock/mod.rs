@@ -19,9 +19,9 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use super::CheckpointLocation;
 
 /// A silent holder loses the lock after this time, as it does in the databases that have locks.
-const SILENCE: Duration = Duration::from_secs(10);
+const LOCK_IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The lock of an unreachable store ends by itself.
-const RELEASE: Duration = Duration::from_secs(2);
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Clone)]
 pub enum LockState {
@@ -77,7 +77,11 @@ impl CheckpointLock {
     /// Whether a living instance has the lock. It takes the lock for a moment if none has.
     pub fn is_held_by_other(mut self) -> BoxFuture<'static, Result<bool, DeliveryError>> {
         Box::pin(async move {
-            let waited = timeout(SILENCE * 3 / 2, self.wait_for(|state| matches!(state, LockState::Own))).await;
+            let waited = timeout(
+                LOCK_IDLE_TIMEOUT * 3 / 2,
+                self.wait_for(|state| matches!(state, LockState::Own)),
+            )
+            .await;
             self.release().await;
             match waited {
                 Ok(LockState::Failed(error)) => Err(error),
@@ -89,7 +93,7 @@ impl CheckpointLock {
     pub async fn release(mut self) {
         drop(self.stop);
         let task_ended = async { while self.state.changed().await.is_ok() {} };
-        let _ = timeout(RELEASE, task_ended).await;
+        let _ = timeout(RELEASE_TIMEOUT, task_ended).await;
     }
 }
 

@@ -29,11 +29,11 @@ use crate::supervisor::{PipelineError, Supervisor};
 /// Longest time between two checks of the rules.
 const LOOK: Millis = 250;
 /// Time allowed for all events to settle after the last fault.
-const PATIENCE: Millis = 300_000;
+const TIMEOUT: Millis = 300_000;
 /// Time after the last fault in which a process may still notice a fault.
 const AFTERMATH: Millis = 5_000;
 /// Time after which the server treats a silent client as disconnected.
-const SERVER_PATIENCE: Millis = 10_000;
+const SERVER_TIMEOUT: Millis = 10_000;
 
 /// Statistics of a successful run.
 #[derive(Debug, PartialEq, Eq)]
@@ -208,7 +208,7 @@ impl Driver {
             if self.leaving && self.hosts.iter().all(Option::is_none) {
                 return Ok(());
             }
-            if self.now > self.scenario.calm_at + PATIENCE {
+            if self.now > self.scenario.calm_at + TIMEOUT {
                 return Err(self.stuck());
             }
             let until = {
@@ -406,8 +406,8 @@ impl Driver {
                 world.processes[process.id.0].frozen = true;
                 world.note(format_args!("process {} is frozen", process.id.0));
                 world.schedule(millis, Event::Action(Action::Thaw { host }));
-                if millis > SERVER_PATIENCE {
-                    world.schedule(SERVER_PATIENCE, Event::Action(Action::Cut { host }));
+                if millis > SERVER_TIMEOUT {
+                    world.schedule(SERVER_TIMEOUT, Event::Action(Action::Cut { host }));
                 }
             }
             Action::Thaw { host } => self.thaw(host),

@@ -32,7 +32,7 @@ use scenario::{Mode, Scenario};
 /// Number of seeds in `make test`; `make test-all` runs more.
 const SEEDS: u64 = 500;
 /// Real-time limit for one run, which normally takes a few hundredths of a second.
-const LONGEST_RUN: Duration = Duration::from_secs(30);
+const MAX_RUN: Duration = Duration::from_secs(30);
 /// Number of trace lines that are shown for a failed run.
 const LAST_LINES: usize = 150;
 
@@ -88,8 +88,8 @@ fn watch(tally: &Tally) {
         if now != runs {
             (runs, since) = (now, Instant::now());
         }
-        if since.elapsed() > LONGEST_RUN {
-            eprintln!("no run has ended for {LONGEST_RUN:?}, behind {tally:?}: one of the next seeds never waits");
+        if since.elapsed() > MAX_RUN {
+            eprintln!("no run has ended for {MAX_RUN:?}, behind {tally:?}: one of the next seeds never waits");
             std::process::abort();
         }
     }
