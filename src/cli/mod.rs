@@ -276,7 +276,7 @@ fn print_load_warnings_or_errors(
     match result {
         Ok(loaded) => {
             for file in &loaded {
-                for note in file.notes.iter().filter(|note| !note.is_slip) {
+                for note in file.notes.iter().filter(|note| !note.is_lint) {
                     complain!("{note}");
                 }
             }

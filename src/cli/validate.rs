@@ -47,8 +47,8 @@ pub(super) fn run(arguments: &ValidateArguments) -> ExitCode {
     match super::print_load_warnings_or_errors(result) {
         Ok(loaded) => {
             for file in loaded {
-                for slip in file.notes.iter().filter(|note| note.is_slip) {
-                    complain!("warning: {slip}");
+                for lint in file.notes.iter().filter(|note| note.is_lint) {
+                    complain!("warning: {lint}");
                 }
                 let path = file.path.display();
                 let name = file.pipeline.name;

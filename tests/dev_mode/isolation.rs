@@ -107,9 +107,9 @@ fn it_refuses_a_real_pipeline_until_that_is_removed(db: Db) {
 
     real.start_with(&["--dev"]);
     let halt = real.wait_halted(&["a real pipeline", "its checkpoint"]);
-    let way_out = halt.split('`').find_map(|text| text.strip_prefix("tailpost ")).unwrap();
+    let remedy = halt.split('`').find_map(|text| text.strip_prefix("tailpost ")).unwrap();
     assert!(!halt.contains("--force"), "{halt}");
-    let removed = tailpost(way_out.split(' '));
+    let removed = tailpost(remedy.split(' '));
     assert_eq!(removed.code, 0, "{}{}", removed.stdout, removed.stderr);
     start_dev(&mut real);
 }

@@ -37,18 +37,18 @@ fn bed_with_first_versions() -> (Bed, TestRegistry) {
 }
 
 #[track_caller]
-fn assert_fates(relay: &Relay, code: i32, fates: [&str; 5]) {
+fn assert_outcomes(relay: &Relay, code: i32, outcomes: [&str; 5]) {
     let range = ["--since", "1h", "--until", "2100-01-01T00:00:00Z"];
     let report = RunningVerify::start(relay, &range).wait_for_report(code, DEADLINE);
     let events = report["events"].as_array().unwrap();
     assert_eq!(
         Vec::from_iter(events.iter().map(|event| event["fate"].clone())),
-        fates,
+        outcomes,
         "{report}"
     );
 }
 
-/// The fates are those of a file with a further mask, and of a file that cannot read the records' schemas.
+/// The outcomes are those of a file with a further mask, and of a file that cannot read the records' schemas.
 fn verify_across_encodings(outbox_keys: &str, with_mask: [&str; 5], with_other_format: (i32, [&str; 5])) {
     let (bed, registry) = bed_with_first_versions();
     let file = |text: &str| bed.fill(&text.edit("raw_payload: true", outbox_keys)) + "  replay: {keep: 2h}\n";
@@ -68,20 +68,20 @@ fn verify_across_encodings(outbox_keys: &str, with_mask: [&str; 5], with_other_f
     relay.run_once();
     emit(r#"{"n": 5}"#);
     skip_the_log(&bed, &relay);
-    assert_fates(&relay, 1, ["found", "found", "found", "found", "missing"]);
+    assert_outcomes(&relay, 1, ["found", "found", "found", "found", "missing"]);
 
     let mask = "processors:\n    - {type: mask, rules: [{path: payload.n, action: remove}]}";
     relay.rewrite(&encoded.edit("processors:", mask));
-    assert_fates(&relay, 1, with_mask);
+    assert_outcomes(&relay, 1, with_mask);
     registry.register(
         &bed.events(),
         SchemaType::JsonSchema,
         r##"{"$schema": "http://json-schema.org/draft-07/schema#"}"##,
     );
     relay.rewrite(&encoded.edit_first("type: avro", "type: json_schema, subject: '${topic}'"));
-    assert_fates(&relay, with_other_format.0, with_other_format.1);
+    assert_outcomes(&relay, with_other_format.0, with_other_format.1);
     relay.rewrite(&(encoded + "  errors: {invalid: skip}\n"));
-    assert_fates(&relay, 3, ["found", "found", "found", "found", "cannot_know"]);
+    assert_outcomes(&relay, 3, ["found", "found", "found", "found", "cannot_know"]);
 }
 
 #[test]
@@ -145,5 +145,5 @@ fn a_dropped_encoding_gets_a_warning_and_its_records_are_different() {
         assert_eq!(relay.log().contains("gives values another format"), warns);
     }
     relay.rewrite(&encoded);
-    assert_fates(&relay, 1, ["found", "found", "found", "different", "different"]);
+    assert_outcomes(&relay, 1, ["found", "found", "found", "different", "different"]);
 }

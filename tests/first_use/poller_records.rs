@@ -227,7 +227,7 @@ fn check_names_the_partitioner_before_keys_move_and_init_finds_it_without_rows()
 #[test]
 #[ignore = "make test-all"]
 fn the_records_decide_about_the_condition_for_the_waiting_rows() {
-    for (marks, update, expected, doubt) in [
+    for (marks, update, expected, warning) in [
         (
             ", status int",
             "status = 1",
@@ -271,7 +271,7 @@ fn the_records_decide_about_the_condition_for_the_waiting_rows() {
             "{said}"
         );
         assert!(
-            doubt.map_or(!said.contains("Unsure"), |doubt| said.contains(doubt)),
+            warning.map_or(!said.contains("Unsure"), |warning| said.contains(warning)),
             "{said}"
         );
     }
@@ -353,7 +353,7 @@ fn a_member_that_the_poller_writes_only_for_some_rows_is_optional() {
 #[test]
 #[ignore = "make test-all"]
 fn the_records_in_a_list_of_topics_show_the_rule_for_the_topic() {
-    for (suffixes, rule, doubts) in [
+    for (suffixes, rule, warnings) in [
         (["placed", "paid"], "by: kind", 1),
         (["Kind0", "Kind1"], ".${kind}", 0),
         (["both", "both"], ".both", 1),
@@ -375,7 +375,7 @@ fn the_records_in_a_list_of_topics_show_the_rule_for_the_topic() {
         shop.topic = Vec::from_iter(listed).join(",");
         let (relay, said) = shop.init(&["--backfill", "none"]);
         assert!(said.contains("30 of the poller's 30") && said.contains(rule), "{said}");
-        assert_eq!(said.matches("# Unsure").count(), doubts, "{said}");
+        assert_eq!(said.matches("# Unsure").count(), warnings, "{said}");
         relay.checked(0, &["the present keys stay"]);
     }
 }

@@ -37,7 +37,7 @@ fn init_warns_if_sample_rows_do_not_fit_their_column_names_and_never_prints_thei
     user.bed.admin().run(&user.bed.fill("GRANT SELECT ON outbox TO <name>"));
     let ended = user.init(&[]);
     assert!(!format!("{ended:?}").contains("private"), "{ended:?}");
-    for doubt in [
+    for warning in [
         "values repeat",
         "not JSON objects",
         "no topic may have",
@@ -45,8 +45,8 @@ fn init_warns_if_sample_rows_do_not_fit_their_column_names_and_never_prints_thei
         "wait for `scheduled_at`",
     ] {
         assert!(
-            ended.stdout.contains(doubt) && ended.stderr.contains(doubt),
-            "{doubt}: {ended:?}"
+            ended.stdout.contains(warning) && ended.stderr.contains(warning),
+            "{warning}: {ended:?}"
         );
     }
     let record = user.first_record(&[], row);

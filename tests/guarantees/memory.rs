@@ -135,13 +135,13 @@ fn pipelines_with_the_same_kafka_settings_share_the_client_that_looks_topics_up(
     relay.start_ready();
     bed.app().emit(&Event::of("1"));
     // The clients are dropped soon after their last use, so count them the whole time.
-    let mut most = 0;
+    let mut max = 0;
     eventually(DEADLINE, "all pipelines have published the event", || {
         let is_done = relay.published() == 4;
-        most = most.max(relay.threads("admin client po"));
+        max = max.max(relay.threads("admin client po"));
         is_done
     });
-    assert_eq!(most, 2);
+    assert_eq!(max, 2);
 }
 
 #[test]

@@ -103,14 +103,14 @@ fn page_text(relay: &Relay, path: &str, from: &str, to: &str) -> Option<String> 
 }
 
 /// The line with this label that `tailpost status` prints for one pipeline.
-fn status_line(relay: &Relay, pipeline: &str, about: &str) -> Option<String> {
+fn status_line(relay: &Relay, pipeline: &str, label: &str) -> Option<String> {
     let ended = tailpost(["status", "--http", &relay.http()]);
     let of_pipeline = ended
         .stdout
         .lines()
         .skip_while(|line| !line.starts_with(&format!("{pipeline}: ")));
     let mut lines = of_pipeline.skip(1).take_while(|line| line.starts_with("  "));
-    let line = lines.find_map(|line| line.trim_start().strip_prefix(about))?;
+    let line = lines.find_map(|line| line.trim_start().strip_prefix(label))?;
     Some(line.trim_start().to_owned())
 }
 

@@ -15,10 +15,10 @@ fn status(relay: &Relay, more: &[&str]) -> Ended {
 }
 
 /// The text of a pipeline's line with this label; `None` if there is no such line.
-fn said<'a>(text: &'a str, about: &str) -> Option<&'a str> {
+fn said<'a>(text: &'a str, label: &str) -> Option<&'a str> {
     let rests = text
         .lines()
-        .filter_map(|line| line.strip_prefix("  ")?.strip_prefix(about));
+        .filter_map(|line| line.strip_prefix("  ")?.strip_prefix(label));
     let mut rests = rests.filter(|rest| rest.starts_with("  "));
     rests.next().map(str::trim)
 }

@@ -17,12 +17,12 @@ use crate::support::server::OwnServer;
 use crate::support::{DEADLINE, eventually, found, unique_name, variable};
 
 /// The folder or topic in which the stores of one test keep their checkpoints.
-enum Shelf {
+enum Collection {
     File(TempDir),
     Kafka { kafka: Kafka, topic: String },
 }
 
-impl Shelf {
+impl Collection {
     fn files() -> Self {
         Self::File(tempfile::tempdir().unwrap())
     }
@@ -62,7 +62,7 @@ impl Shelf {
     }
 }
 
-impl Drop for Shelf {
+impl Drop for Collection {
     fn drop(&mut self) {
         if let Self::Kafka { kafka, topic } = self {
             kafka.delete_topics(topic);
@@ -70,18 +70,18 @@ impl Drop for Shelf {
     }
 }
 
-/// Generates `sentence::file` and `sentence::kafka` from a function that takes a [`Shelf`].
+/// Generates `sentence::file` and `sentence::kafka` from a function that takes a [`Collection`].
 macro_rules! over_each_store {
     ($sentence:ident) => {
         mod $sentence {
             #[test]
             fn file() {
-                super::$sentence(&super::Shelf::files());
+                super::$sentence(&super::Collection::files());
             }
 
             #[test]
             fn kafka() {
-                super::$sentence(&super::Shelf::kafka());
+                super::$sentence(&super::Collection::kafka());
             }
         }
     };
@@ -109,23 +109,23 @@ fn save(runtime: &Runtime, store: &mut AnyCheckpointStore, base: u64) {
 }
 
 over_each_store!(an_empty_store_loads_no_checkpoint);
-fn an_empty_store_loads_no_checkpoint(shelf: &Shelf) {
+fn an_empty_store_loads_no_checkpoint(collection: &Collection) {
     let runtime = runtime();
-    let mut store = shelf.open("p").unwrap();
+    let mut store = collection.open("p").unwrap();
     assert_eq!(load(&runtime, &mut store), None);
     assert_eq!(load(&runtime, &mut store), None, "nor after it was looked for");
 }
 
 over_each_store!(a_later_instance_loads_the_last_saved_checkpoint);
-fn a_later_instance_loads_the_last_saved_checkpoint(shelf: &Shelf) {
+fn a_later_instance_loads_the_last_saved_checkpoint(collection: &Collection) {
     let runtime = runtime();
-    let mut store = shelf.open("p").unwrap();
+    let mut store = collection.open("p").unwrap();
     load(&runtime, &mut store);
     for base in 1..=20 {
         save(&runtime, &mut store, base);
     }
     drop(store);
-    let mut store = shelf.open("p").unwrap();
+    let mut store = collection.open("p").unwrap();
     assert_eq!(load(&runtime, &mut store), Some(at(20)));
     // An older position is saved too: the order of positions is the relay's business.
     save(&runtime, &mut store, 5);
@@ -133,9 +133,9 @@ fn a_later_instance_loads_the_last_saved_checkpoint(shelf: &Shelf) {
 }
 
 over_each_store!(pipelines_do_not_see_each_others_positions);
-fn pipelines_do_not_see_each_others_positions(shelf: &Shelf) {
+fn pipelines_do_not_see_each_others_positions(collection: &Collection) {
     let runtime = runtime();
-    let mut stores = ["p", "p2", "q"].map(|pipeline| shelf.open(pipeline).unwrap());
+    let mut stores = ["p", "p2", "q"].map(|pipeline| collection.open(pipeline).unwrap());
     let [one, two, three] = &mut stores;
     load(&runtime, one);
     save(&runtime, one, 1);
@@ -147,31 +147,31 @@ fn pipelines_do_not_see_each_others_positions(shelf: &Shelf) {
 }
 
 over_each_store!(a_checkpoint_of_a_newer_version_is_refused_with_the_reason);
-fn a_checkpoint_of_a_newer_version_is_refused_with_the_reason(shelf: &Shelf) {
+fn a_checkpoint_of_a_newer_version_is_refused_with_the_reason(collection: &Collection) {
     refuses(
-        shelf,
+        collection,
         br#"{"version": 2, "place": "elsewhere"}"#,
         &["version 2, expected 1"],
     );
 }
 
 over_each_store!(a_damaged_checkpoint_is_refused_with_the_reason);
-fn a_damaged_checkpoint_is_refused_with_the_reason(shelf: &Shelf) {
-    refuses(shelf, br#"{"version": 1, "pipeline": "p", "#, &["is damaged"]);
+fn a_damaged_checkpoint_is_refused_with_the_reason(collection: &Collection) {
+    refuses(collection, br#"{"version": 1, "pipeline": "p", "#, &["is damaged"]);
 }
 
-fn refuses(shelf: &Shelf, value: &[u8], texts: &[&str]) {
+fn refuses(collection: &Collection, value: &[u8], texts: &[&str]) {
     let runtime = runtime();
-    let mut store = shelf.open("p").unwrap();
+    let mut store = collection.open("p").unwrap();
     load(&runtime, &mut store);
     save(&runtime, &mut store, 1);
-    shelf.put("p", value);
+    collection.put("p", value);
     let error = runtime.block_on(store.load()).unwrap_err();
     assert!(!error.is_transient(), "{error}");
     let text = error.to_string();
-    let place = match shelf {
-        Shelf::File(_) => "p.json`",
-        Shelf::Kafka { .. } => "`p/src1` in topic",
+    let place = match collection {
+        Collection::File(_) => "p.json`",
+        Collection::Kafka { .. } => "`p/src1` in topic",
     };
     for part in texts.iter().chain([&place]) {
         assert!(text.contains(part), "`{part}` is not in: {text}");
@@ -179,12 +179,12 @@ fn refuses(shelf: &Shelf, value: &[u8], texts: &[&str]) {
 }
 
 over_each_store!(only_one_of_two_instances_can_save_the_same_checkpoint);
-fn only_one_of_two_instances_can_save_the_same_checkpoint(shelf: &Shelf) {
+fn only_one_of_two_instances_can_save_the_same_checkpoint(collection: &Collection) {
     let runtime = runtime();
-    let mut first = shelf.open("p").unwrap();
+    let mut first = collection.open("p").unwrap();
     load(&runtime, &mut first);
     save(&runtime, &mut first, 1);
-    let second = shelf.open("p").and_then(|mut second| {
+    let second = collection.open("p").and_then(|mut second| {
         let loaded = runtime.block_on(second.load())?;
         assert_eq!(loaded, Some(at(1)));
         Ok(second)
@@ -192,7 +192,7 @@ fn only_one_of_two_instances_can_save_the_same_checkpoint(shelf: &Shelf) {
     match second {
         // The second store was locked out.
         Err(error) => {
-            assert!(matches!(shelf, Shelf::File(_)), "{error}");
+            assert!(matches!(collection, Collection::File(_)), "{error}");
             save(&runtime, &mut first, 2);
         }
         // The second store has fenced the first.
@@ -207,27 +207,33 @@ fn only_one_of_two_instances_can_save_the_same_checkpoint(shelf: &Shelf) {
 
 #[test]
 fn reading_a_kafka_checkpoint_fences_no_instance_and_creates_no_topic() {
-    let shelf = Shelf::kafka();
+    let collection = Collection::kafka();
     let runtime = runtime();
-    assert_eq!(shelf.positions().saved("p").unwrap(), None);
-    assert!(shelf.positions().kafka.ends(&shelf.positions().topic).is_empty());
-    let mut store = shelf.open("p").unwrap();
+    assert_eq!(collection.positions().saved("p").unwrap(), None);
+    assert!(
+        collection
+            .positions()
+            .kafka
+            .ends(&collection.positions().topic)
+            .is_empty()
+    );
+    let mut store = collection.open("p").unwrap();
     load(&runtime, &mut store);
     save(&runtime, &mut store, 1);
-    assert_eq!(shelf.positions().saved("p").unwrap(), Some(at(1)));
+    assert_eq!(collection.positions().saved("p").unwrap(), Some(at(1)));
     save(&runtime, &mut store, 2);
-    assert_eq!(shelf.positions().saved("p").unwrap(), Some(at(2)));
+    assert_eq!(collection.positions().saved("p").unwrap(), Some(at(2)));
 }
 
 #[test]
 #[ignore = "make test-all"]
 fn a_kafka_checkpoint_is_found_behind_thousands_of_newer_records_of_another_pipeline() {
-    let shelf = Shelf::kafka();
+    let collection = Collection::kafka();
     let runtime = runtime();
-    let mut store = shelf.open("p").unwrap();
+    let mut store = collection.open("p").unwrap();
     load(&runtime, &mut store);
     save(&runtime, &mut store, 1);
-    let positions = shelf.positions();
+    let positions = collection.positions();
     let neighbour = positions.kafka.transactional_producer(&unique_name());
     neighbour.init_transactions(ANSWER).unwrap();
     // Write more records than the first two search windows cover. The abort leaves records that no reader sees.
@@ -254,12 +260,12 @@ fn a_kafka_checkpoint_is_found_behind_thousands_of_newer_records_of_another_pipe
 
 #[test]
 fn reading_a_checkpoint_waits_for_the_open_transaction_of_another_pipeline() {
-    let shelf = Shelf::kafka();
+    let collection = Collection::kafka();
     let runtime = runtime();
-    let mut store = shelf.open("p").unwrap();
+    let mut store = collection.open("p").unwrap();
     load(&runtime, &mut store);
     save(&runtime, &mut store, 1);
-    let positions = shelf.positions();
+    let positions = collection.positions();
     let neighbour = positions.kafka.transactional_producer(&unique_name());
     neighbour.init_transactions(ANSWER).unwrap();
     neighbour.begin_transaction().unwrap();
@@ -285,9 +291,9 @@ fn reading_a_checkpoint_waits_for_the_open_transaction_of_another_pipeline() {
 fn a_checkpoint_that_disappears_is_an_error_and_not_a_first_start() {
     let runtime = runtime();
     for writer in [WrittenBy::Own, WrittenBy::Sink] {
-        let shelf = Shelf::kafka();
-        let positions = shelf.positions();
-        let mut first = shelf.open("p").unwrap();
+        let collection = Collection::kafka();
+        let positions = collection.positions();
+        let mut first = collection.open("p").unwrap();
         load(&runtime, &mut first);
         save(&runtime, &mut first, 1);
         let mut store = AnyCheckpointStore::Kafka(positions.store("p", writer));
@@ -313,30 +319,30 @@ fn a_checkpoint_that_disappears_is_an_error_and_not_a_first_start() {
 }
 
 /// A broker behind a proxy, and a store on it that holds a saved position.
-fn behind_a_proxy(runtime: &Runtime) -> (OwnServer, BrokerProxy, Shelf) {
+fn behind_a_proxy(runtime: &Runtime) -> (OwnServer, BrokerProxy, Collection) {
     let proxy = BrokerProxy::new();
     let broker = OwnServer::kafka(&format!("advertised.listeners=PLAINTEXT://{}", proxy.address()));
     proxy.forward_to(&broker.brokers());
-    let shelf = Shelf::Kafka {
+    let collection = Collection::Kafka {
         kafka: Kafka::new(proxy.address()),
         topic: format!("{}.positions", unique_name()),
     };
-    let mut store = shelf.open("p").unwrap();
+    let mut store = collection.open("p").unwrap();
     load(runtime, &mut store);
     save(runtime, &mut store, 1);
-    (broker, proxy, shelf)
+    (broker, proxy, collection)
 }
 
 #[test]
 #[ignore = "make test-all"]
 fn a_leaderless_partition_is_a_retryable_error_and_not_a_missing_checkpoint() {
     let runtime = runtime();
-    let (_broker, proxy, shelf) = behind_a_proxy(&runtime);
+    let (_broker, proxy, collection) = behind_a_proxy(&runtime);
     proxy.lead_none(true);
-    let mut store = shelf.open("p").unwrap();
+    let mut store = collection.open("p").unwrap();
     for error in [
         runtime.block_on(store.load()).unwrap_err(),
-        shelf.positions().saved("p").unwrap_err(),
+        collection.positions().saved("p").unwrap_err(),
     ] {
         assert!(
             error.is_transient() && error.to_string().contains("its partition has no leader"),
@@ -352,17 +358,17 @@ fn a_leaderless_partition_is_a_retryable_error_and_not_a_missing_checkpoint() {
 #[ignore = "make test-all"]
 fn a_kafka_checkpoint_is_found_despite_a_premature_end_of_partition() {
     let runtime = runtime();
-    let (_broker, proxy, shelf) = behind_a_proxy(&runtime);
+    let (_broker, proxy, collection) = behind_a_proxy(&runtime);
     proxy.end_early();
-    assert_eq!(shelf.positions().saved("p").unwrap(), Some(at(1)));
+    assert_eq!(collection.positions().saved("p").unwrap(), Some(at(1)));
     assert_eq!(proxy.changed(), 1);
 }
 
 #[test]
 fn a_checkpoint_topic_is_created_compacted_and_an_uncompacted_one_is_refused() {
-    let shelf = Shelf::kafka();
+    let collection = Collection::kafka();
     let runtime = runtime();
-    let positions = shelf.positions();
+    let positions = collection.positions();
     let error = runtime
         .block_on(positions.store_by("p", WrittenBy::Own, false).load())
         .unwrap_err();
@@ -373,14 +379,14 @@ fn a_checkpoint_topic_is_created_compacted_and_an_uncompacted_one_is_refused() {
                 .contains("does not exist. Remedy: create it with cleanup.policy=compact"),
         "{error}"
     );
-    load(&runtime, &mut shelf.open("p").unwrap());
+    load(&runtime, &mut collection.open("p").unwrap());
     assert_eq!(
         positions.kafka.topic_config(&positions.topic, "cleanup.policy"),
         "compact"
     );
     assert_eq!(positions.kafka.ends(&positions.topic).len(), 1);
 
-    let other = Shelf::kafka();
+    let other = Collection::kafka();
     let positions = other.positions();
     positions
         .kafka

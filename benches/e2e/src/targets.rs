@@ -43,11 +43,7 @@ pub fn judge(results: &mut Results) {
 }
 
 fn of_backlog(of: &Comparison) -> Vec<Verdict> {
-    let time = |sides, most| {
-        ratio(of, sides, "time an event", Bound::AtMost(most), |run| {
-            1.0 / of.rate(run)
-        })
-    };
+    let time = |sides, max| ratio(of, sides, "time an event", Bound::AtMost(max), |run| 1.0 / of.rate(run));
     match of.row.as_str() {
         "partitions-backlog" => vec![
             rate(of, [0, 1], 0.5),
@@ -73,7 +69,7 @@ fn of_backlog(of: &Comparison) -> Vec<Verdict> {
         "memory-hundred" => vec![memory(of, &of.sides[0], 150.0)],
         "mongodb" => {
             let rates = [(1, 0.9), (2, 2.0)].into_iter().take(of.sides.len() - 1);
-            let rates = rates.map(|(other, least)| rate(of, [0, other], least));
+            let rates = rates.map(|(other, min)| rate(of, [0, other], min));
             rates.chain([memory(of, &of.sides[0], 80.0)]).collect()
         }
         row if row.starts_with("bad-") => vec![time([1, 0], 3.0)],
@@ -103,8 +99,8 @@ fn of_direct_backlog(of: &Comparison) -> Vec<Verdict> {
 }
 
 fn of_latency(of: &Latency) -> Vec<Verdict> {
-    let median = |most| median_latency(of, [MEASURED, BASELINE], most);
-    let p99 = |most| p99_latency(of, [MEASURED, BASELINE], most);
+    let median = |max| median_latency(of, [MEASURED, BASELINE], max);
+    let p99 = |max| p99_latency(of, [MEASURED, BASELINE], max);
     match of.row.as_str() {
         "partitions-latency" => vec![median(1.5)],
         "partitions-exactly-once-latency" => vec![median(3.0)],
@@ -129,29 +125,29 @@ fn of_direct_latency(of: &Latency) -> Vec<Verdict> {
     }
 }
 
-fn median_latency(of: &Latency, sides: [usize; 2], most: f64) -> Verdict {
-    latency(of, sides, "median", |round| round.p50, most)
+fn median_latency(of: &Latency, sides: [usize; 2], max: f64) -> Verdict {
+    latency(of, sides, "median", |round| round.p50, max)
 }
 
-fn p99_latency(of: &Latency, sides: [usize; 2], most: f64) -> Verdict {
-    latency(of, sides, "p99", |round| round.p99, most)
+fn p99_latency(of: &Latency, sides: [usize; 2], max: f64) -> Verdict {
+    latency(of, sides, "p99", |round| round.p99, max)
 }
 
-fn latency(of: &Latency, sides: [usize; 2], name: &str, quantile: fn(&Quantiles) -> f64, most: f64) -> Verdict {
+fn latency(of: &Latency, sides: [usize; 2], name: &str, quantile: fn(&Quantiles) -> f64, max: f64) -> Verdict {
     let [one, other] = sides.map(|at| &of.sides[at].name);
     let what = format!("{name} latency at {}/s: {one} against {other}", of.per_second);
     verdict(
         &of.row,
         what,
         &of.ratios(sides, quantile),
-        Bound::AtMost(most),
+        Bound::AtMost(max),
         of.rounds(quantile),
     )
 }
 
-/// Whether the first of two sides is at least `least` times as fast as the second.
-pub fn rate(of: &Comparison, sides: [usize; 2], least: f64) -> Verdict {
-    ratio(of, sides, "events a second", Bound::AtLeast(least), |run| of.rate(run))
+/// Whether the first of two sides is at least `min` times as fast as the second.
+pub fn rate(of: &Comparison, sides: [usize; 2], min: f64) -> Verdict {
+    ratio(of, sides, "events a second", Bound::AtLeast(min), |run| of.rate(run))
 }
 
 fn ratio(of: &Comparison, sides: [usize; 2], name: &str, bound: Bound, figure: impl Fn(&Usage) -> f64) -> Verdict {
@@ -162,8 +158,8 @@ fn ratio(of: &Comparison, sides: [usize; 2], name: &str, bound: Bound, figure: i
 }
 
 fn verdict(row: &str, what: String, ratios: &[f64], bound: Bound, beside: String) -> Verdict {
-    let least = ratios.iter().copied().fold(f64::MAX, f64::min);
-    let most = ratios.iter().copied().fold(0.0, f64::max);
+    let min = ratios.iter().copied().fold(f64::MAX, f64::min);
+    let max = ratios.iter().copied().fold(0.0, f64::max);
     let middle = median(ratios.iter().copied());
     let (target, met) = match bound {
         Bound::AtLeast(bound) => (format!("at least {bound} times"), middle >= bound),
@@ -173,7 +169,7 @@ fn verdict(row: &str, what: String, ratios: &[f64], bound: Bound, beside: String
         row: row.to_owned(),
         what,
         target,
-        measured: format!("{middle:.3} ({least:.3} to {most:.3})"),
+        measured: format!("{middle:.3} ({min:.3} to {max:.3})"),
         met,
         beside: Some(beside),
     }

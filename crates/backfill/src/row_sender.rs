@@ -71,7 +71,7 @@ pub async fn send_remaining_rows(
     {
         return Ok(false);
     }
-    match position.least.unwrap_or(0).saturating_sub(rows) {
+    match position.min.unwrap_or(0).saturating_sub(rows) {
         0 => {
             let left_to_the_log = total.map(|total| total.saturating_sub(rows)).filter(|rest| *rest > 0);
             tracing::info!(rows, left_to_the_log, "{} complete", position.kind_name());
@@ -236,7 +236,7 @@ impl<'a> RowSender<'a> {
         let counts = snapshot.count_rows().await?;
         if self.position.total.is_none() {
             let total = self.position.rows + counts.iter().sum::<u64>();
-            (self.position.total, self.position.least) = (Some(total), Some(total.saturating_sub(self.inserted.count)));
+            (self.position.total, self.position.min) = (Some(total), Some(total.saturating_sub(self.inserted.count)));
             // The count is saved even if the target takes no row.
             self.unsent = Some(empty_batch(position_from_backfill(self.position)));
             self.send_unless_stalled().await?;

@@ -10,7 +10,7 @@ use tailpost_source::SourceError;
 /// Which of a table's newest rows are wanted.
 #[derive(Debug, Clone, Copy)]
 pub struct WantedRows<'a> {
-    pub most: usize,
+    pub max: usize,
     /// No further row is kept once the rows have this size.
     pub max_bytes: usize,
     /// A condition as in `start.backfill.where`; `None` for all rows.

@@ -57,7 +57,9 @@ async fn mark_all_rows_deletable(context: &CleanupContext) -> Result<usize, Sour
                     earliest_us: row.time_us.unwrap_or(now_us).min(now_us),
                     committed_us: now_us,
                 };
-                context.notes.mark_row_deletable(&table.prints.named, times, &row.print);
+                context
+                    .notes
+                    .mark_row_deletable(&table.fingerprints.named, times, &row.fingerprint);
             }
             context.notes.flush().await;
         }

@@ -39,7 +39,13 @@ impl OutboxCleaner {
             let count = connection.count_rows(&cleaned.table, &condition).await?;
             if count > 0 {
                 let clauses = format!("{condition} LIMIT {MAX_COMPARED}");
-                unnoted.add_rows(at, &cleaned.select_rows(connection, &cleaned.prints, &clauses).await?.0)?;
+                unnoted.add_rows(
+                    at,
+                    &cleaned
+                        .select_rows(connection, &cleaned.fingerprints, &clauses)
+                        .await?
+                        .0,
+                )?;
             }
             old_rows.push(count);
         }
@@ -87,7 +93,7 @@ impl OutboxCleaner {
             let result = file.retain_rows(&mut rows, &sinks, |row, lacking| {
                 let is_unsent = lacking.contains(&true);
                 if !is_unsent {
-                    notes.mark_row_deletable(&row.table.prints.named, times, row.print);
+                    notes.mark_row_deletable(&row.table.fingerprints.named, times, row.fingerprint);
                 }
                 is_unsent
             });
@@ -205,7 +211,7 @@ impl ManualCleanup {
     pub fn exclude_batch_rows_from_deletion(&mut self, batch: &LogBatch) -> Result<(), SourceError> {
         for receipt in batch.events.iter().filter_map(|event| event.receipt.as_ref()) {
             if let Some(at) = table_index(&self.rows.tables, &receipt.table.name) {
-                self.rows.remove(at, &receipt.print)?;
+                self.rows.remove(at, &receipt.fingerprint)?;
             }
         }
         Ok(())
@@ -242,7 +248,12 @@ impl ManualCleanup {
                 let rows = self.rows.take_rows(at, self.context.max_rows_per_statement())?;
                 let table = &self.rows.tables[at];
                 let batch = table
-                    .delete_unchanged_rows(&mut self.connection, &table.prints, &rows, self.context.rows_per_second)
+                    .delete_unchanged_rows(
+                        &mut self.connection,
+                        &table.fingerprints,
+                        &rows,
+                        self.context.rows_per_second,
+                    )
                     .await?;
                 if let Some(error) = &batch.obstacle {
                     tracing::warn!(error = error_chain(error), "some rows cannot be deleted");
@@ -303,10 +314,10 @@ impl KeptRowSet {
     }
 
     /// After a failure the row stays in the set, and is sent once more.
-    pub fn remove(&self, table: &str, print: &RowFingerprint) {
+    pub fn remove(&self, table: &str, fingerprint: &RowFingerprint) {
         let mut rows = self.lock_rows();
         if let Some(at) = table_index(&rows.tables, table) {
-            let _ = rows.remove(at, print);
+            let _ = rows.remove(at, fingerprint);
         }
     }
 }
@@ -316,6 +327,6 @@ impl KeptRowLookup for KeptRowSet {
     fn contains(&self, receipt: &DeliveryReceipt) -> bool {
         let rows = self.lock_rows();
         table_index(&rows.tables, &receipt.table.name)
-            .is_some_and(|at| rows.has_key(at, &receipt.print).unwrap_or(true))
+            .is_some_and(|at| rows.has_key(at, &receipt.fingerprint).unwrap_or(true))
     }
 }

@@ -28,7 +28,7 @@ use table::TableToClean;
 use tailpost_clients::schema_registry::SchemaIdConfirmer;
 use tailpost_config::{CleanupConfig, Pipeline, SourceConfig};
 use tailpost_core::position::Position;
-use tailpost_core::receipt::SchemaStamp;
+use tailpost_core::receipt::SchemaRef;
 use tailpost_core::report::error_text::{error_chain, one_line_excerpt};
 use tailpost_core::status::{PipelineStatus, RequiredAccess, State};
 use tailpost_source::{SourceError, TableError};
@@ -107,7 +107,7 @@ impl CleanupContext {
             note.count_filtered_rows_as_delivered();
         }
         let mut lost = HashSet::new();
-        for bytes in note.distinct_schema_stamps() {
+        for bytes in note.distinct_schema_refs() {
             if !self.are_schemas_still_registered(bytes).await? {
                 lost.insert(bytes);
             }
@@ -115,7 +115,7 @@ impl CleanupContext {
         Ok(if lost.is_empty() {
             note
         } else {
-            note.without_rows_stamped_with(&lost)
+            note.without_rows_of_schemas(&lost)
         })
     }
 
@@ -131,14 +131,14 @@ impl CleanupContext {
         })
     }
 
-    /// False also if the stored stamps are damaged.
-    async fn are_schemas_still_registered(&mut self, stored_stamps: &[u8]) -> Result<bool, TableError> {
-        let stamps = SchemaStamp::parse_all(stored_stamps);
-        let mut are_registered = stamps.is_some();
+    /// False also if the stored schema references are damaged.
+    async fn are_schemas_still_registered(&mut self, stored_schema_refs: &[u8]) -> Result<bool, TableError> {
+        let schema_refs = SchemaRef::parse_all(stored_schema_refs);
+        let mut are_registered = schema_refs.is_some();
         // Ask for all of them, so that each lost id is reported.
-        for stamp in stamps.into_iter().flatten() {
-            let subject = one_line_excerpt(stamp.subject.as_bytes());
-            are_registered &= Box::pin(self.schema_ids.is_still_registered(stamp, &self.status))
+        for schema_ref in schema_refs.into_iter().flatten() {
+            let subject = one_line_excerpt(schema_ref.subject.as_bytes());
+            are_registered &= Box::pin(self.schema_ids.is_still_registered(schema_ref, &self.status))
                 .await
                 .map_err(|error| TableError::SchemaIds {
                     subject,

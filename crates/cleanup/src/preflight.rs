@@ -124,7 +124,7 @@ async fn check_table_for_cleanup(
     let deleting = format!("EXPLAIN {}", table.delete_sql(&cleaned.old_rows_sql_filter(until)));
     let tried = async {
         if !table.is_readable {
-            cleaned.select_rows(connection, &cleaned.prints, "FALSE").await?;
+            cleaned.select_rows(connection, &cleaned.fingerprints, "FALSE").await?;
         }
         connection.for_each_row(&deleting, &mut drop).await
     };

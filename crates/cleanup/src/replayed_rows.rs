@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use rusqlite::{Connection, params};
 use tailpost_config::{Pipeline, SinkConfig};
-use tailpost_core::receipt::{DeliveryReceipt, RowDigest, SchemaStamps};
+use tailpost_core::receipt::{DeliveryReceipt, RowDigest, SchemaRefs};
 use tailpost_core::report::error_text::error_chain;
 use tailpost_core::report::shell::quote_for_shell;
 use tailpost_stores::delivered::DeliveryNote;
@@ -38,7 +38,7 @@ pub struct ReplayedSink {
     /// Stands for the sink in the rows that it has acknowledged to the pipeline. Like a note, they outlast an edit of the file.
     id_checksum: u32,
     /// The schemas with which the replays encoded their records.
-    pub(crate) schemas: SchemaStamps,
+    pub(crate) schemas: SchemaRefs,
     /// The listed rows count as sent only if the registry still has those schemas.
     pub are_schemas_confirmed: bool,
 }
@@ -59,7 +59,7 @@ impl ReplayedSink {
             id: sink.id().to_owned(),
             settings_checksum: crc32fast::hash(settings.as_bytes()),
             id_checksum: crc32fast::hash(format!("acknowledged by {}", sink.id()).as_bytes()),
-            schemas: SchemaStamps::default(),
+            schemas: SchemaRefs::default(),
             are_schemas_confirmed: false,
         }
     }
@@ -112,8 +112,8 @@ impl ReplayedRowsFile {
         self.in_transaction(|file| {
             let mut select = file.prepare("SELECT stamps FROM schemas WHERE sink IN (?1, ?2)")?;
             for sink in &mut sinks {
-                for stamps in select.query_map(sink.checksums(), |row| row.get::<_, Vec<u8>>(0))? {
-                    sink.schemas.0.extend(stamps?);
+                for schema_refs in select.query_map(sink.checksums(), |row| row.get::<_, Vec<u8>>(0))? {
+                    sink.schemas.0.extend(schema_refs?);
                 }
             }
             Ok(sinks)
@@ -129,18 +129,18 @@ impl ReplayedRowsFile {
         })
     }
 
-    /// `stamps` has the stored [`SchemaStamps`] of the rows' records.
+    /// `schema_refs` has the stored [`SchemaRefs`] of the rows' records.
     pub fn add_rows<'a>(
         &self,
         sink: &ReplayedSink,
         rows: impl IntoIterator<Item = RowDigest>,
-        stamps: impl IntoIterator<Item = &'a [u8]>,
+        schema_refs: impl IntoIterator<Item = &'a [u8]>,
     ) -> Result<(), ReplayedRowsError> {
         let mut rows = rows.into_iter().peekable();
         if rows.peek().is_none() {
             return Ok(());
         }
-        self.in_transaction(|file| insert_rows(file, sink.settings_checksum, rows, stamps))
+        self.in_transaction(|file| insert_rows(file, sink.settings_checksum, rows, schema_refs))
     }
 
     /// Lists each row for the sinks that have not refused it. A replay of its dead letters then completes the evidence.
@@ -157,13 +157,13 @@ impl ReplayedRowsFile {
     fn add_partly_delivered_rows(&self, receipts: &[Arc<DeliveryReceipt>]) -> Result<(), ReplayedRowsError> {
         self.in_transaction(|file| {
             for receipt in receipts {
-                let (refused_by, stamps) = (
+                let (refused_by, schema_refs) = (
                     receipt.lock_refusing_sinks().clone(),
-                    receipt.lock_schema_stamps().clone(),
+                    receipt.lock_schema_refs().clone(),
                 );
                 for sink in self.sinks.iter().filter(|sink| !refused_by.contains(&sink.id)) {
-                    let row = receipt.print.digest(&receipt.table.name);
-                    insert_rows(file, sink.id_checksum, [row], [stamps.0.as_slice()])?;
+                    let row = receipt.fingerprint.digest(&receipt.table.name);
+                    insert_rows(file, sink.id_checksum, [row], [schema_refs.0.as_slice()])?;
                 }
             }
             Ok(())
@@ -176,9 +176,9 @@ impl ReplayedRowsFile {
         let rows = sections.flat_map(|section| {
             section
                 .row_fingerprints()
-                .map(|print| print.digest(&section.table.name))
+                .map(|fingerprint| fingerprint.digest(&section.table.name))
         });
-        self.add_rows(sink, rows, notes.iter().flat_map(DeliveryNote::distinct_schema_stamps))
+        self.add_rows(sink, rows, notes.iter().flat_map(DeliveryNote::distinct_schema_refs))
     }
 
     /// With `take_out`, the rows that a sink lacks leave `rows`.
@@ -219,8 +219,8 @@ impl ReplayedRowsFile {
             let mut find = file.map(|file| file.prepare(FIND)).transpose()?;
             rows.retain(|row| {
                 let table = &*row.table.table.name;
-                let (checksum, key) = row.print.checksum_and_key();
-                let RowDigest(digest) = row.print.digest(table);
+                let (checksum, key) = row.fingerprint.checksum_and_key();
+                let RowDigest(digest) = row.fingerprint.digest(table);
                 let lacks_row = |sink: &ReplayedSink| match find.as_mut().filter(|_| sink.are_schemas_confirmed) {
                     Some(find) => Ok(!find.exists(params![
                         sink.settings_checksum,
@@ -283,11 +283,11 @@ fn insert_rows<'a>(
     file: &Connection,
     sink: u32,
     rows: impl IntoIterator<Item = RowDigest>,
-    stamps: impl IntoIterator<Item = &'a [u8]>,
+    schema_refs: impl IntoIterator<Item = &'a [u8]>,
 ) -> rusqlite::Result<()> {
     let mut insert = file.prepare_cached("INSERT INTO schemas SELECT ?1, ?2 EXCEPT SELECT * FROM schemas")?;
-    for stamps in stamps {
-        insert.execute(params![sink, stamps])?;
+    for schema_refs in schema_refs {
+        insert.execute(params![sink, schema_refs])?;
     }
     let mut insert = file.prepare_cached("INSERT OR IGNORE INTO arrived VALUES (?1, ?2)")?;
     let mut rows = rows.into_iter();

@@ -58,17 +58,20 @@ impl ClassifiedDeliveredRows<'_> {
     fn keep_fingerprints_for_later(
         &mut self,
         section: &NoteSection,
-        prints: impl Iterator<Item = RowFingerprint>,
+        fingerprints: impl Iterator<Item = RowFingerprint>,
         wait: Duration,
     ) {
-        for print in prints {
-            self.rest.add_row(&section.table, section.times, &print);
+        for fingerprint in fingerprints {
+            self.rest.add_row(&section.table, section.times, &fingerprint);
             self.wait = self.wait.min(wait);
         }
     }
 
-    fn keep_filtered_rows(&mut self, section: &NoteSection, prints: impl Iterator<Item = RowFingerprint>) {
-        prints.for_each(|print| self.filtered.add_filtered_row(&section.table, section.times, &print));
+    fn keep_filtered_rows(&mut self, section: &NoteSection, fingerprints: impl Iterator<Item = RowFingerprint>) {
+        fingerprints.for_each(|fingerprint| {
+            self.filtered
+                .add_filtered_row(&section.table, section.times, &fingerprint)
+        });
     }
 }
 
@@ -129,7 +132,7 @@ impl OutboxCleaner {
         join_small_notes_of_filtered_rows(&mut visits);
         for mut visit in visits {
             self.delete_old_rows(connection, &mut visit).await;
-            let mut rest = visit.rest.with_schema_stamps_from(&visit.note);
+            let mut rest = visit.rest.with_schema_refs_from(&visit.note);
             rest.merge(&visit.filtered);
             if visit.rows > 0 && rest.row_count() == visit.rows && !visit.has_joined {
                 self.postponed.insert(visit.id, Instant::now() + visit.wait);
@@ -219,20 +222,20 @@ impl OutboxCleaner {
         columns: &FingerprintColumns,
         section: &NoteSection,
     ) -> Result<Vec<RowFingerprint>, SourceError> {
-        let mut prints = Vec::from_iter(section.filtered_fingerprints());
-        if prints.is_empty() || section.times.committed_us > timestamp_ago(VISIBILITY_DELAY).as_microsecond() {
-            return Ok(prints);
+        let mut fingerprints = Vec::from_iter(section.filtered_fingerprints());
+        if fingerprints.is_empty() || section.times.committed_us > timestamp_ago(VISIBILITY_DELAY).as_microsecond() {
+            return Ok(fingerprints);
         }
         if self.context.is_delivered_row_store_nearly_full() {
             return Ok(Vec::new());
         }
         let mut found = HashSet::new();
-        for keys in prints.chunks(KEYS_IN_QUERY) {
+        for keys in fingerprints.chunks(KEYS_IN_QUERY) {
             let rows = table.find_rows_by_key(connection, columns, keys).await?;
-            found.extend(rows.into_iter().map(|row| row.print));
+            found.extend(rows.into_iter().map(|row| row.fingerprint));
         }
-        prints.retain(|print| found.remove(print));
-        Ok(prints)
+        fingerprints.retain(|fingerprint| found.remove(fingerprint));
+        Ok(fingerprints)
     }
 
     /// Sorts the section's rows into old ones, ones that keep their note, and ones that are gone.
@@ -244,9 +247,9 @@ impl OutboxCleaner {
         section: &NoteSection,
         visit: &mut ClassifiedDeliveredRows<'a>,
     ) -> Result<(), SourceError> {
-        let (prints, mut found): (Vec<RowFingerprint>, _) = (section.row_fingerprints().collect(), Vec::new());
+        let (fingerprints, mut found): (Vec<RowFingerprint>, _) = (section.row_fingerprints().collect(), Vec::new());
         let has_detached = self.by_partition.get(&table.table.name);
-        for keys in prints.chunks(KEYS_IN_QUERY) {
+        for keys in fingerprints.chunks(KEYS_IN_QUERY) {
             found.extend(table.find_rows_by_key(connection, &columns, keys).await?);
             if has_detached.is_some_and(|has_detached| *has_detached || !found.is_empty()) {
                 visit.keep_fingerprints_for_later(section, section.row_fingerprints(), PARTITION_PAUSE);
@@ -257,9 +260,9 @@ impl OutboxCleaner {
         let times = section.times;
         let now_us = Timestamp::now().as_microsecond();
         let old_us = timestamp_ago(after).as_microsecond();
-        let mut unseen = HashSet::<RowFingerprint>::from_iter(prints);
+        let mut unseen = HashSet::<RowFingerprint>::from_iter(fingerprints);
         let mut rows = Vec::new();
-        for row in found.into_iter().filter(|row| unseen.remove(&row.print)) {
+        for row in found.into_iter().filter(|row| unseen.remove(&row.fingerprint)) {
             let time_us = row.time_us.unwrap_or(times.committed_us);
             if time_us <= old_us || after.is_zero() {
                 rows.push(row);
@@ -268,7 +271,7 @@ impl OutboxCleaner {
                 let earliest_us = time_us.min(now_us);
                 visit
                     .rest
-                    .add_row(&section.table, RowTimes { earliest_us, ..times }, &row.print);
+                    .add_row(&section.table, RowTimes { earliest_us, ..times }, &row.fingerprint);
                 visit.wait = visit.wait.min(Duration::from_micros(earliest_us.abs_diff(old_us)));
             }
         }
@@ -333,7 +336,7 @@ impl OutboxCleaner {
                 if deleted.rows < batch.len() as u64 {
                     batch
                         .iter()
-                        .for_each(|row| visit.rest.add_row(&columns.named, *times, &row.print));
+                        .for_each(|row| visit.rest.add_row(&columns.named, *times, &row.fingerprint));
                     visit.wait = visit.wait.min(wait);
                 }
             }

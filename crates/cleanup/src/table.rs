@@ -20,7 +20,7 @@ const MAX_ATTEMPTS: usize = 200;
 #[derive(Debug, Clone)]
 pub(crate) struct TableToClean {
     pub(crate) table: TableDescription,
-    pub(crate) prints: FingerprintColumns,
+    pub(crate) fingerprints: FingerprintColumns,
     /// `None` if a row's age is that of its commit.
     pub(crate) time: Option<TimeColumn>,
     /// The SQL condition for the rows that are meant for this pipeline.
@@ -30,7 +30,7 @@ pub(crate) struct TableToClean {
 /// A row that the table has now.
 #[derive(Debug)]
 pub(crate) struct FoundRow {
-    pub(crate) print: RowFingerprint,
+    pub(crate) fingerprint: RowFingerprint,
     /// A number that changes when the row is replaced.
     pub(crate) version: u32,
     /// `None` if the row has no time.
@@ -103,7 +103,7 @@ impl TableToClean {
             })
         });
         Ok(Self {
-            prints: FingerprintColumns::choose_for_new_fingerprints(&table.table, fields, |_| true),
+            fingerprints: FingerprintColumns::choose_for_new_fingerprints(&table.table, fields, |_| true),
             time,
             ours: join_with_and([of_layout.transpose()?.flatten(), table.published.clone()]),
             table,
@@ -119,14 +119,14 @@ impl TableToClean {
         join_with_and([Some(self.ours.clone()), is_old])
     }
 
-    /// The rows that have the keys of these prints. Their own prints may differ.
+    /// The rows that have the keys of these fingerprints. Their own fingerprints may differ.
     pub(crate) async fn find_rows_by_key(
         &self,
         connection: &mut TableConnection,
         columns: &FingerprintColumns,
-        prints: &[RowFingerprint],
+        fingerprints: &[RowFingerprint],
     ) -> Result<Vec<FoundRow>, SourceError> {
-        let among = self.row_keys_sql_filter(columns, prints.iter())?;
+        let among = self.row_keys_sql_filter(columns, fingerprints.iter())?;
         Ok(self.select_rows(connection, columns, &among).await?.0)
     }
 
@@ -145,7 +145,7 @@ impl TableToClean {
         let wanted = join_with_and([Some(condition.to_owned()), after]);
         let order = self.table.order_by_sql(&self.table.key);
         let clauses = format!("{wanted} ORDER BY {order} LIMIT {PAGE_ROWS}");
-        let (rows, last) = self.select_rows(connection, &self.prints, &clauses).await?;
+        let (rows, last) = self.select_rows(connection, &self.fingerprints, &clauses).await?;
         *scan = match rows.len() {
             PAGE_ROWS => ScanPosition::After(self.table.key_texts(&self.table.key, &last)?),
             _ => ScanPosition::Ended,
@@ -175,7 +175,7 @@ impl TableToClean {
             let version = table.parse_number(cells.pop().flatten())?;
             table.fill_row(&mut values, &read, cells)?;
             Ok::<_, TableError>(FoundRow {
-                print: columns
+                fingerprint: columns
                     .row_fingerprint(&values)
                     .ok_or_else(|| table.unexpected_result_error("a key without NULL"))?,
                 version,
@@ -205,7 +205,7 @@ impl TableToClean {
             let mut versions: Vec<String> = part.iter().map(|row| row.version.to_string()).collect();
             versions.dedup();
             let is_unchanged = format!("{} IN ({})", self.row_version_sql(columns), versions.join(", "));
-            let keys = self.row_keys_sql_filter(columns, part.iter().map(|row| &row.print))?;
+            let keys = self.row_keys_sql_filter(columns, part.iter().map(|row| &row.fingerprint))?;
             match connection
                 .delete_rows(&self.table, &format!("({keys}) AND {is_unchanged}"))
                 .await?
@@ -236,13 +236,13 @@ impl TableToClean {
     fn row_keys_sql_filter<'p>(
         &self,
         columns: &FingerprintColumns,
-        prints: impl Iterator<Item = &'p RowFingerprint>,
+        fingerprints: impl Iterator<Item = &'p RowFingerprint>,
     ) -> Result<String, TableError> {
-        let texts = |print: &RowFingerprint| {
-            let cells = columns.key.iter().zip(print.key_cells());
+        let texts = |fingerprint: &RowFingerprint| {
+            let cells = columns.key.iter().zip(fingerprint.key_cells());
             cells.map(|(at, bytes)| self.table.key_text(*at, bytes)).collect()
         };
-        let keys: Vec<Vec<String>> = prints.map(texts).collect::<Result<_, _>>()?;
+        let keys: Vec<Vec<String>> = fingerprints.map(texts).collect::<Result<_, _>>()?;
         Ok(self.table.key_in_condition(&columns.key, keys.iter()))
     }
 }

@@ -29,7 +29,7 @@ pub(crate) struct RowsNotMarkedDelivered {
 #[derive(Clone, Copy)]
 pub(crate) struct UnnotedRow<'a> {
     pub(crate) table: &'a TableToClean,
-    pub(crate) print: &'a RowFingerprint,
+    pub(crate) fingerprint: &'a RowFingerprint,
     /// Whether a note says that a filter has dropped the row.
     pub(crate) is_filtered: bool,
 }
@@ -73,18 +73,18 @@ impl RowsNotMarkedDelivered {
             .database
             .prepare_cached("INSERT OR IGNORE INTO rows VALUES (?1, ?2, ?3, ?4, 0)")?;
         for row in rows {
-            let (checksum, key) = row.print.checksum_and_key();
+            let (checksum, key) = row.fingerprint.checksum_and_key();
             self.counts[at] += insert.execute(params![at as i64, key, checksum, row.version])? as u64;
             self.latest_us = self.latest_us.max(row.time_us.unwrap_or(i64::MAX));
         }
         Ok(())
     }
 
-    /// Whether a row has the key of this print.
-    pub(crate) fn has_key(&self, at: usize, print: &RowFingerprint) -> Result<bool, TableError> {
+    /// Whether a row has the key of this fingerprint.
+    pub(crate) fn has_key(&self, at: usize, fingerprint: &RowFingerprint) -> Result<bool, TableError> {
         let query = "SELECT 1 FROM rows WHERE outbox = ?1 AND key = ?2";
         let mut find = self.database.prepare_cached(query)?;
-        Ok(find.exists(params![at as i64, print.checksum_and_key().1])?)
+        Ok(find.exists(params![at as i64, fingerprint.checksum_and_key().1])?)
     }
 
     /// The number of a table's rows that no filter has dropped.
@@ -103,14 +103,14 @@ impl RowsNotMarkedDelivered {
             .prepare("SELECT checksum, key, is_filtered FROM rows WHERE outbox = ?1")?;
         for (at, table) in self.tables.iter().enumerate() {
             for row in select.query_map([at as i64], |row| Ok((read_fingerprint(row)?, row.get(2)?)))? {
-                let (print, is_filtered) = &row?;
+                let (fingerprint, is_filtered) = &row?;
                 // SQLite allows a running query to lose its current row.
                 if !keeps(UnnotedRow {
                     table,
-                    print,
+                    fingerprint,
                     is_filtered: *is_filtered,
                 })? {
-                    self.counts[at] -= self.delete_row(at, print)?;
+                    self.counts[at] -= self.delete_row(at, fingerprint)?;
                 }
             }
         }
@@ -118,18 +118,18 @@ impl RowsNotMarkedDelivered {
     }
 
     /// Returns true if the row was there.
-    pub(crate) fn remove(&mut self, at: usize, print: &RowFingerprint) -> Result<bool, TableError> {
+    pub(crate) fn remove(&mut self, at: usize, fingerprint: &RowFingerprint) -> Result<bool, TableError> {
         if self.counts[at] == 0 {
             return Ok(false);
         }
-        let removed = self.delete_row(at, print)?;
+        let removed = self.delete_row(at, fingerprint)?;
         self.counts[at] -= removed;
         Ok(removed > 0)
     }
 
-    fn delete_row(&self, at: usize, print: &RowFingerprint) -> rusqlite::Result<u64> {
+    fn delete_row(&self, at: usize, fingerprint: &RowFingerprint) -> rusqlite::Result<u64> {
         let statement = "DELETE FROM rows WHERE outbox = ?1 AND key = ?2 AND checksum = ?3";
-        let (checksum, key) = print.checksum_and_key();
+        let (checksum, key) = fingerprint.checksum_and_key();
         let mut delete = self.database.prepare_cached(statement)?;
         Ok(delete.execute(params![at as i64, key, checksum])? as u64)
     }
@@ -142,16 +142,16 @@ impl RowsNotMarkedDelivered {
                 let Some(at) = table_index(&self.tables, &section.table.name) else {
                     continue;
                 };
-                for print in section.row_fingerprints() {
+                for fingerprint in section.row_fingerprints() {
                     self.noted[at] += 1;
-                    if self.remove(at, &print)? {
+                    if self.remove(at, &fingerprint)? {
                         self.last_commit_us = self.last_commit_us.max(section.times.committed_us);
                     }
                 }
                 let statement = "UPDATE rows SET is_filtered = 1 WHERE outbox = ?1 AND key = ?2 AND checksum = ?3";
-                for print in section.filtered_fingerprints() {
+                for fingerprint in section.filtered_fingerprints() {
                     self.noted[at] += 1;
-                    let (checksum, key) = print.checksum_and_key();
+                    let (checksum, key) = fingerprint.checksum_and_key();
                     let mut mark = self.database.prepare_cached(statement)?;
                     mark.execute(params![at as i64, key, checksum])?;
                 }
@@ -160,11 +160,11 @@ impl RowsNotMarkedDelivered {
         Ok(())
     }
 
-    /// Takes up to `most` rows of the table with this index.
-    pub(crate) fn take_rows(&mut self, at: usize, most: usize) -> Result<Vec<FoundRow>, TableError> {
+    /// Takes up to `max` rows of the table with this index.
+    pub(crate) fn take_rows(&mut self, at: usize, max: usize) -> Result<Vec<FoundRow>, TableError> {
         let found = |row: &rusqlite::Row<'_>| {
             Ok(FoundRow {
-                print: read_fingerprint(row)?,
+                fingerprint: read_fingerprint(row)?,
                 version: row.get(2)?,
                 time_us: None,
             })
@@ -173,10 +173,10 @@ impl RowsNotMarkedDelivered {
         let rows: Vec<FoundRow> = self
             .database
             .prepare_cached(statement)?
-            .query_map([at as i64, most as i64], found)?
+            .query_map([at as i64, max as i64], found)?
             .collect::<Result<_, _>>()?;
         for row in &rows {
-            self.remove(at, &row.print)?;
+            self.remove(at, &row.fingerprint)?;
         }
         Ok(rows)
     }

@@ -10,12 +10,12 @@ pub fn retry_delay(restart: &BackoffConfig, tries: u32) -> Duration {
         base_delay,
         max_delay,
         multiplier,
-        jitter: (least, largest),
+        jitter: (min, largest),
     } = *restart;
     let exponent = i32::try_from(tries.saturating_sub(1)).unwrap_or(i32::MAX);
     // Compute in floating-point seconds, so that a delay too large for a `Duration` is capped instead of overflowing.
     let grown = base_delay.as_secs_f64() * multiplier.powi(exponent);
-    let wait = grown.min(max_delay.as_secs_f64()) * rand::random_range(least..=largest);
+    let wait = grown.min(max_delay.as_secs_f64()) * rand::random_range(min..=largest);
     Duration::try_from_secs_f64(wait).unwrap_or(max_delay)
 }
 

@@ -18,6 +18,7 @@ pub mod environment;
 pub(crate) mod error;
 mod inputs;
 mod key;
+mod lints;
 mod outbox_fields;
 pub mod payload_schemas;
 pub mod pipeline;
@@ -25,7 +26,6 @@ pub mod pipeline_names;
 mod reader;
 mod reload;
 mod schema;
-mod slips;
 pub mod small_file;
 pub mod syntax;
 pub mod test_file;
@@ -142,7 +142,7 @@ fn parse_yaml(path: &Path, text: &str) -> Result<document::DocumentNode, ConfigE
         let mut error = ConfigError::without_line_number(path, unreadable.problem);
         for violation in &mut error.violations {
             violation.place = unreadable.place;
-            slips::yaml::explain_by_line(text, violation);
+            lints::yaml::explain_by_line(text, violation);
         }
         error
     })
@@ -374,25 +374,25 @@ pub fn load_text(path: &Path, text: &str, environment: &impl Environment) -> Res
                 pipeline.settings_checksum = inputs::digest_with_placeholder_values(text, &ProcessEnvironment);
             }
             let name_number = facts.name_number;
-            let slips = facts.templates.iter().filter_map(|(number, template)| {
+            let lints = facts.templates.iter().filter_map(|(number, template)| {
                 Some(UnlocatedFinding {
                     number: *number,
                     path: template.path.clone(),
-                    what: template.describe_slip(&pipeline.source.outbox_fields().field_names())?,
+                    what: template.describe_lint(&pipeline.source.outbox_fields().field_names())?,
                 })
             });
             let notes = notes.into_iter().map(|note| (note, false));
-            let notes = Vec::from_iter(notes.chain(slips.map(|slip| (slip, true))));
+            let notes = Vec::from_iter(notes.chain(lints.map(|lint| (lint, true))));
             let numbers = [name_number]
                 .into_iter()
                 .chain(notes.iter().map(|(note, _)| note.number));
             let places = document::locate_nodes(text, &numbers.take(max_violations_to_locate(text)).collect());
-            let mut notes = Vec::from_iter(notes.into_iter().map(|(note, is_slip)| ConfigNote {
+            let mut notes = Vec::from_iter(notes.into_iter().map(|(note, is_lint)| ConfigNote {
                 file: path.to_owned(),
                 place: places.get(&note.number).copied(),
                 path: note.path,
                 message: note.what,
-                is_slip,
+                is_lint,
             }));
             notes.sort_by_key(|note| note.place);
             Ok(LoadedPipeline {
@@ -442,7 +442,7 @@ fn locate_violations(file: &Path, text: &str, mut findings: Vec<UnlocatedFinding
     };
     let mut violations: Vec<Violation> = findings.into_iter().map(violation).collect();
     for violation in &mut violations {
-        slips::yaml::explain_by_line(text, violation);
+        lints::yaml::explain_by_line(text, violation);
     }
     violations.sort_by_key(|violation| violation.place);
     if count > 0 {

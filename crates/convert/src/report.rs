@@ -49,8 +49,7 @@ impl OptionOutcome {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct ReportEntry {
     pub option: String,
-    #[serde(rename = "outcome")]
-    pub fate: OptionOutcome,
+    pub outcome: OptionOutcome,
     pub text: String,
 }
 
@@ -60,10 +59,10 @@ pub struct ConversionReport {
 }
 
 impl ConversionReport {
-    pub(super) fn add(&mut self, fate: OptionOutcome, option: impl Into<String>, text: impl Into<String>) {
+    pub(super) fn add(&mut self, outcome: OptionOutcome, option: impl Into<String>, text: impl Into<String>) {
         let entry = ReportEntry {
             option: option.into(),
-            fate,
+            outcome,
             text: text.into(),
         };
         if !self.entries.contains(&entry) {
@@ -73,7 +72,8 @@ impl ConversionReport {
 
     /// Whether the option is already reported as impossible to convert or as unknown.
     pub(super) fn needs_manual_work(&self, option: &str) -> bool {
-        let is_open = |entry: &ReportEntry| matches!(entry.fate, OptionOutcome::NotPossible | OptionOutcome::Unknown);
+        let is_open =
+            |entry: &ReportEntry| matches!(entry.outcome, OptionOutcome::NotPossible | OptionOutcome::Unknown);
         self.entries
             .iter()
             .any(|entry| entry.option == option && is_open(entry))
@@ -82,7 +82,7 @@ impl ConversionReport {
     /// Removes the entries that report this option as carried over.
     pub(super) fn remove_converted_entries(&mut self, option: &str) {
         self.entries
-            .retain(|entry| entry.option != option || entry.fate != OptionOutcome::Taken);
+            .retain(|entry| entry.option != option || entry.outcome != OptionOutcome::Taken);
     }
 
     /// Returns the entries in the order in which they were added.
@@ -92,19 +92,20 @@ impl ConversionReport {
 
     /// Whether the pipeline file is usable without manual changes.
     pub fn is_complete(&self) -> bool {
-        let is_open = |entry: &ReportEntry| matches!(entry.fate, OptionOutcome::NotPossible | OptionOutcome::Unknown);
+        let is_open =
+            |entry: &ReportEntry| matches!(entry.outcome, OptionOutcome::NotPossible | OptionOutcome::Unknown);
         !self.entries.iter().any(is_open)
     }
 }
 
 impl fmt::Display for ConversionReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for fate in OptionOutcome::ALL {
-            let entries: Vec<&ReportEntry> = self.entries.iter().filter(|entry| entry.fate == fate).collect();
+        for outcome in OptionOutcome::ALL {
+            let entries: Vec<&ReportEntry> = self.entries.iter().filter(|entry| entry.outcome == outcome).collect();
             if entries.is_empty() {
                 continue;
             }
-            writeln!(f, "{} ({})", fate.heading(), entries.len())?;
+            writeln!(f, "{} ({})", outcome.heading(), entries.len())?;
             for entry in entries {
                 writeln!(f, "  {}: {}", entry.option, entry.text)?;
             }

@@ -107,7 +107,11 @@ impl DeadLetter {
             Some(RawOrigin::Table(table)) => notes.push((TABLE, table.clone().into())),
             None => {}
         }
-        let id_scope = self.record.about.as_ref().and_then(|about| about.id_scope.as_deref());
+        let id_scope = self
+            .record
+            .metadata
+            .as_ref()
+            .and_then(|metadata| metadata.id_scope.as_deref());
         notes.extend(id_scope.map(|scope| (ID_SCOPE, scope.to_owned().into())));
         notes.extend(self.context.clone().map(|context| (CONTEXT, context)));
         notes.extend(self.schema_fields.clone().map(|fields| (SCHEMA_FIELDS, fields)));

@@ -87,16 +87,16 @@ impl Change {
     }
 
     /// Marks the change as only partly readable. If the change already has flaws, this flaw is added to them.
-    pub fn with_unreadable_reason(self, flaw: UnreadableReason) -> Self {
+    pub fn with_unreadable_reason(self, reason: UnreadableReason) -> Self {
         match self {
             Self::Oversized(_) => self,
             Self::Unreadable(mut unreadable) => {
-                unreadable.flaws.push(flaw);
+                unreadable.reasons.push(reason);
                 Self::Unreadable(unreadable)
             }
             change => Self::Unreadable(Box::new(UnreadableChange {
                 change,
-                flaws: vec![flaw],
+                reasons: vec![reason],
             })),
         }
     }
@@ -130,7 +130,7 @@ pub struct UnreadableChange {
     /// The readable part of the change. An unreadable cell holds its raw bytes. Columns without a known name are called
     /// `@1`, `@2`, and so on.
     pub change: Change,
-    pub flaws: Vec<UnreadableReason>,
+    pub reasons: Vec<UnreadableReason>,
 }
 
 /// One reason why a change is [`UnreadableChange`].

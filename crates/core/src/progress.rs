@@ -17,8 +17,8 @@ pub struct SettledCounts {
 }
 
 impl SettledCounts {
-    pub fn add(&mut self, fate: RecordOutcome) {
-        match fate {
+    pub fn add(&mut self, outcome: RecordOutcome) {
+        match outcome {
             RecordOutcome::Published => self.published += 1,
             RecordOutcome::DeadLettered(reason) => *self.dead_lettered.entry(reason).or_default() += 1,
             RecordOutcome::Skipped(reason) => self.skipped.add(reason, 1),

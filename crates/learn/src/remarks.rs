@@ -4,7 +4,7 @@
 pub struct Remarks {
     pub notes: Vec<String>,
     /// The points in which the file may be wrong. Each becomes an `Unsure` line.
-    pub doubts: Vec<String>,
+    pub warnings: Vec<String>,
 }
 
 pub fn quoted_list(names: impl IntoIterator<Item = impl AsRef<str>>) -> String {

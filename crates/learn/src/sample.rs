@@ -131,7 +131,7 @@ impl PollerSample {
         let rows = newest.row..self.count_judged_rows();
         let (rows, passed_over) = (rows.len(), rows.filter(|row| !self.has_record(*row)).count());
         if passed_over * ROWS_FOR_ONE_FAILURE > rows {
-            remarks.doubts.push(format!(
+            remarks.warnings.push(format!(
                 "{passed_over} of {rows} rows have no record in {}, although newer rows have one. If your poller sends them to other \
                  topics, name them all, as in --topic A,B.",
                 quoted_list(self.topics.iter().map(|sample| &sample.topic))
@@ -150,7 +150,7 @@ impl PollerSample {
             names if names.is_empty() => "no headers".to_owned(),
             names => format!("the headers {names}"),
         };
-        remarks.doubts.push(format!(
+        remarks.warnings.push(format!(
             "No record in Kafka has the payload of one of the {} newest rows, so key, value and headers are guessed. The \
              partitioner is that of the topic's records, which have {headers}, and may be another producer's. Run `init` while \
              the application and the poller work, or compare with `tailpost verify --follow`.",

@@ -89,7 +89,7 @@ impl Fact {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct StatusLine {
-    pub(super) about: Fact,
+    pub(super) fact: Fact,
     pub(super) text: String,
 }
 
@@ -107,7 +107,7 @@ pub(super) fn describe_state_and_age(pipeline: &PipelineReport, now: u64) -> Str
 pub(super) fn status_detail_lines(pipeline: &PipelineReport) -> Vec<StatusLine> {
     let p = pipeline;
     let mut facts = Vec::new();
-    let mut say = |about, text: Option<String>| facts.extend(text.map(|text| StatusLine { about, text }));
+    let mut say = |fact, text: Option<String>| facts.extend(text.map(|text| StatusLine { fact, text }));
     let ready = match &p.not_ready_because {
         Some(reason) => format!("no: {reason}"),
         None => "yes".to_owned(),
@@ -161,15 +161,15 @@ pub(super) fn status_detail_lines(pipeline: &PipelineReport) -> Vec<StatusLine> 
     let delay =
         "PostgreSQL is decoding a large transaction, which may be of any table; events after its commit wait for it";
     say(Fact::Delay, p.decoding_large_transaction.then(|| delay.to_owned()));
-    for (about, place) in [
+    for (fact, place) in [
         (Fact::Read, &p.positions.read),
         (Fact::Acked, &p.positions.acked),
         (Fact::Saved, &p.positions.saved),
         (Fact::Confirmed, &p.positions.confirmed),
     ] {
-        let age = p.checkpoint_age_seconds.filter(|_| about == Fact::Saved);
+        let age = p.checkpoint_age_seconds.filter(|_| fact == Fact::Saved);
         let age = age.map(|age| format!(" ({} ago)", format_seconds(age)));
-        say(about, place.clone().map(|place| place + &age.unwrap_or_default()));
+        say(fact, place.clone().map(|place| place + &age.unwrap_or_default()));
     }
     for sink in &p.sinks {
         let several = sink.producers.filter(|count| *count > 1);

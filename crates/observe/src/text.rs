@@ -27,7 +27,7 @@ pub fn render(report: &Report) -> String {
         let mut text = format!("{}: {state}\n", pipeline.name);
         for fact in status_detail_lines(pipeline) {
             // Writing to a string cannot fail.
-            let _ = writeln!(text, "  {:WIDTH$}  {}", fact.about.label(), fact.text);
+            let _ = writeln!(text, "  {:WIDTH$}  {}", fact.fact.label(), fact.text);
         }
         text
     });

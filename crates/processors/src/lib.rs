@@ -174,7 +174,9 @@ impl ProcessorChain {
     /// Like [`Self::with_unprefixed_id_outbox`], but each record has metadata, so that its event's id is known.
     pub fn with_event_metadata(pipeline: &Pipeline, bare_ids: Arc<OnceLock<UnprefixedIdOutbox>>) -> Self {
         let mut sink_settings = SinkRecordSettings::for_pipeline(pipeline, bare_ids);
-        sink_settings.about.get_or_insert(&pipeline::OrderingConfig::Unordered);
+        sink_settings
+            .metadata_ordering
+            .get_or_insert(&pipeline::OrderingConfig::Unordered);
         Self::from_pipeline(pipeline, &sink_settings)
     }
 
@@ -307,8 +309,8 @@ impl ProcessorChain {
 
     /// The id of the event from which this chain built the record. Empty if the record does not carry the id.
     pub fn event_id<'r>(&self, record: &'r Record) -> &'r [u8] {
-        if let Some(about) = &record.about {
-            return about.event_id.as_bytes();
+        if let Some(metadata) = &record.metadata {
+            return metadata.event_id.as_bytes();
         }
         let id = self.processors.iter().find_map(|processor| match processor {
             AnyProcessor::Outbox(outbox) => outbox.event_id_of_record(record),
@@ -325,7 +327,10 @@ impl ProcessorChain {
                 AnyProcessor::Filter(_) | AnyProcessor::Mask(_) | AnyProcessor::Validate(_) => None,
             })
         };
-        let in_metadata = record.about.as_ref().and_then(|about| about.event_type.as_deref());
+        let in_metadata = record
+            .metadata
+            .as_ref()
+            .and_then(|metadata| metadata.event_type.as_deref());
         in_metadata.map(str::as_bytes).or_else(in_header).unwrap_or_default()
     }
 
@@ -409,7 +414,7 @@ impl ProcessorChain {
         if let Change::Unreadable(unreadable) = event.change {
             event.change = unreadable.change;
             self.mark_replay_conditions_met(&event);
-            return self.process_partly_unreadable_event(event, &unreadable.flaws);
+            return self.process_partly_unreadable_event(event, &unreadable.reasons);
         }
         self.process_without_outbox_processor(&event).map_err(|problem| {
             let partial_record = self.non_outbox_partial_record(&event);

@@ -264,7 +264,7 @@ impl ProcessorChain {
                     headers: error.partial_record.headers.clone(),
                     partition: None,
                     timestamp_ms: 0,
-                    about: error.partial_record.about.clone(),
+                    metadata: error.partial_record.metadata.clone(),
                     encoded_from: None,
                 };
                 (replay_filter, &outlined)

@@ -26,7 +26,7 @@ pub(super) struct SinkRecordSettings<'a> {
     /// The sink's key template, for records that have no key of their own.
     pub(super) key: Option<&'a Template>,
     /// The ordering to put in each record's metadata; `None` if records need no metadata.
-    pub(super) about: Option<&'a pipeline::OrderingConfig>,
+    pub(super) metadata_ordering: Option<&'a pipeline::OrderingConfig>,
     /// `None` unless the target drops a message whose id it has seen.
     pub(super) id_scopes: Option<EventIdNamespaces>,
     /// The names and templates of the extra fields for the audit log.
@@ -82,7 +82,7 @@ impl<'a> SinkRecordSettings<'a> {
         };
         // Only a dead letter in a topic can do without the metadata.
         let stores_dead_letters = dead_letter.is_some_and(|dead_letter| dead_letter.topic().is_none());
-        let about = sink
+        let metadata_ordering = sink
             .ordering()
             .or(stores_dead_letters.then_some(&pipeline::OrderingConfig::Unordered));
         Self {
@@ -95,7 +95,7 @@ impl<'a> SinkRecordSettings<'a> {
             encoding: sink.encoding(),
             retries: sink.ordering().is_some(),
             key: sink.key(),
-            about,
+            metadata_ordering,
             id_scopes: None,
             audited: &[],
         }
@@ -111,7 +111,9 @@ impl<'a> SinkRecordSettings<'a> {
             sink_settings.id_scopes = Some(EventIdNamespaces::new(&pipeline.source, bare_ids));
         }
         if pipeline.audit.is_some() || pipeline.dispatches.is_some() {
-            sink_settings.about.get_or_insert(&pipeline::OrderingConfig::Unordered);
+            sink_settings
+                .metadata_ordering
+                .get_or_insert(&pipeline::OrderingConfig::Unordered);
         }
         if let Some(audit) = &pipeline.audit {
             sink_settings.audited = &audit.fields;

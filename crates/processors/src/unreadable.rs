@@ -7,11 +7,11 @@ use super::{AnyProcessor, EventProblem, ProcessError, ProcessEvent, ProcessOutco
 impl ProcessorChain {
     /// Whether this flaw makes an event invalid. An outbox event needs only the columns that the processors read. A
     /// change of an ordinary table needs all columns.
-    pub fn is_event_invalidated_by(&self, flaw: &UnreadableReason, selection: SelectedAs) -> bool {
+    pub fn is_event_invalidated_by(&self, reason: &UnreadableReason, selection: SelectedAs) -> bool {
         let reads_it = |processor: &AnyProcessor| match processor {
-            AnyProcessor::Outbox(outbox) => flaw.affects_any_column(outbox.field_names()),
-            AnyProcessor::Filter(filter) => flaw.affects_any_column(filter.field_names()),
-            AnyProcessor::Validate(validate) => flaw.affects_any_column(validate.field_names()),
+            AnyProcessor::Outbox(outbox) => reason.affects_any_column(outbox.field_names()),
+            AnyProcessor::Filter(filter) => reason.affects_any_column(filter.field_names()),
+            AnyProcessor::Validate(validate) => reason.affects_any_column(validate.field_names()),
             AnyProcessor::Mask(_) => false,
         };
         selection == SelectedAs::Table || self.processors.iter().any(reads_it)
@@ -23,11 +23,11 @@ impl ProcessorChain {
     pub(super) fn process_partly_unreadable_event(
         &mut self,
         mut event: ChangeEvent,
-        flaws: &[UnreadableReason],
+        reasons: &[UnreadableReason],
     ) -> Result<ProcessOutcome, ProcessError> {
-        let Some(harmful) = flaws
+        let Some(harmful) = reasons
             .iter()
-            .find(|flaw| self.is_event_invalidated_by(flaw, event.selection))
+            .find(|reason| self.is_event_invalidated_by(reason, event.selection))
         else {
             return self.run_processors_from_index(0, event);
         };
@@ -38,7 +38,9 @@ impl ProcessorChain {
                 _ if partial_record.is_some() => break,
                 // Run the mask processors, so that the dead letter is masked as far as possible.
                 AnyProcessor::Mask(_) => true,
-                AnyProcessor::Filter(filter) => !flaws.iter().any(|flaw| flaw.affects_any_column(filter.field_names())),
+                AnyProcessor::Filter(filter) => !reasons
+                    .iter()
+                    .any(|reason| reason.affects_any_column(filter.field_names())),
                 AnyProcessor::Outbox(_) | AnyProcessor::Validate(_) => false,
             };
             if applies {

@@ -19,7 +19,7 @@ use tailpost_sink::SinkError;
 use tailpost_source::contract::TemporaryReaderStart;
 use tailpost_source::{LogChannel, SourceError, SourceOptions};
 use tailpost_stores::checkpoints::{CheckpointError, peek_checkpoint};
-use tailpost_stores::marks::{PipelinePresence, StateFileKind};
+use tailpost_stores::traces::{PipelinePresence, StateFileKind};
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tracing::Instrument;
@@ -67,7 +67,7 @@ pub async fn run_dev_pipeline(
         ))
         .await;
         let failure = result.as_ref().err().map(|error| {
-            let way_out = matches!(error, PipelineError::Source(SourceError::RealPipeline(_))).then(|| {
+            let remedy = matches!(error, PipelineError::Source(SourceError::RealPipeline(_))).then(|| {
                 format!(
                     "give --dev a development server, and another --state-dir or `metadata.name`. If that pipeline was \
                      only your own trial, stop it, and run `tailpost remove {} --yes`",
@@ -75,7 +75,7 @@ pub async fn run_dev_pipeline(
                 )
             });
             Diagnosis::from_message(error_chain(error))
-                .with_added_remedy(way_out)
+                .with_added_remedy(remedy)
                 .to_string()
         });
         report_end(&status, failure);

@@ -209,13 +209,16 @@ impl EventScan {
         };
         let (id, outcome) = match process_to_end(&mut self.chain, event, fetch).await? {
             ProcessedEvent::Record(record) => (
-                record.about.as_ref().map(|about| about.event_id.clone()),
+                record.metadata.as_ref().map(|metadata| metadata.event_id.clone()),
                 ScanOutcome::Record(record),
             ),
             ProcessedEvent::Skipped(SkipReason::Filtered) => {
-                let about = unfiltered.and_then(|event| self.chain.predict_partial_record(&event).about);
+                let metadata = unfiltered.and_then(|event| self.chain.predict_partial_record(&event).metadata);
                 let filter = self.chain.take_id_of_filter_that_dropped_event().unwrap_or_default();
-                (about.map(|about| about.event_id), ScanOutcome::Filtered(filter))
+                (
+                    metadata.map(|metadata| metadata.event_id),
+                    ScanOutcome::Filtered(filter),
+                )
             }
             ProcessedEvent::Refused(mut error) => {
                 let policy = error.policy(&self.policies);
@@ -223,7 +226,7 @@ impl EventScan {
                     return Ok(None);
                 }
                 (
-                    error.partial_record.about.take().map(|about| about.event_id),
+                    error.partial_record.metadata.take().map(|metadata| metadata.event_id),
                     ScanOutcome::Refused(Box::new(error), policy),
                 )
             }

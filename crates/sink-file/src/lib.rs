@@ -201,7 +201,7 @@ mod tests {
             value: None,
             headers: [].into(),
             timestamp_ms: 0,
-            about: None,
+            metadata: None,
             encoded_from: None,
         };
         lines.write(std::slice::from_ref(&record)).unwrap();

@@ -12,10 +12,10 @@ use tailpost_sink::ReturnReason;
 use super::KafkaSink;
 use super::error::{missing_key_error, unknown_partition_error};
 use super::exactly_once::committing::KafkaTransactionState;
+use super::probe::{ProbeSend, ProbeStage};
 use super::size::{SizeVerdict, single_record_batch_bytes};
 use super::topic_writer::TopicWriter;
 use super::topics::timestamps::now_ms;
-use super::trial::{TrialSend, TrialStage};
 
 /// A longer pause between two records means that the relay had run out of events.
 const IDLE_GAP_MS: i64 = 100;
@@ -26,7 +26,7 @@ enum DeferReason {
     /// `ready` must finish a step that is already requested.
     SlowStep,
     /// The broker may refuse the record.
-    Doubt {
+    Risk {
         partition: Option<i32>,
     },
     /// The topic does not accept the record, by its last look-up.
@@ -37,9 +37,9 @@ enum DeferReason {
 impl KafkaSink {
     /// Puts a copy of the record into the producer's queue, or prepares the step that must come first.
     pub(crate) fn produce(&mut self, seq: Seq, record: &mut Record) -> Result<(), ReturnReason> {
-        if let Some(trial) = self.trial.take_if(|trial| trial.stage == TrialStage::Written)
+        if let Some(probe) = self.probe.take_if(|probe| probe.stage == ProbeStage::Written)
 // An operator may have given the event up meanwhile. Its dead letter is then offered instead.
-&& (&trial.record.topic, &trial.record.key, &trial.record.value) == (&record.topic, &record.key, &record.value)
+&& (&probe.record.topic, &probe.record.key, &probe.record.value) == (&record.topic, &record.key, &record.value)
         {
             self.ack_record_sent_alone(seq, record);
             return Ok(());
@@ -49,13 +49,13 @@ impl KafkaSink {
         };
         let error = match hindrance {
             DeferReason::SlowStep => return Err(self.return_reason_for_deferral()),
-            DeferReason::Doubt { partition } => {
-                self.trial = Some(Box::new(TrialSend {
+            DeferReason::Risk { partition } => {
+                self.probe = Some(Box::new(ProbeSend {
                     record: Record {
                         partition,
                         ..record.clone()
                     },
-                    stage: TrialStage::AwaitsEarlierRecords,
+                    stage: ProbeStage::AwaitsEarlierRecords,
                 }));
                 self.reports.lock_producer().flush();
                 return Err(ReturnReason::NoRoom);
@@ -140,15 +140,15 @@ impl KafkaSink {
             return Err(DeferReason::Unfit(unknown_partition_error(&record.topic)));
         }
         let size = single_record_batch_bytes(record);
-        let is_doubtful = match self.sizes.check_record_size(record, size, limits, context) {
+        let is_uncertain = match self.sizes.check_record_size(record, size, limits, context) {
             SizeVerdict::Fits => limits.needs_key.is_none() && record.key.is_none(),
-            SizeVerdict::Doubtful => true,
+            SizeVerdict::Uncertain => true,
             SizeVerdict::Later => return Err(DeferReason::SlowStep),
             SizeVerdict::TooLarge(error) => return Err(DeferReason::Unfit(error)),
         };
         // A second producer cannot write into the transaction.
-        if is_doubtful && self.transactions.is_none() {
-            return Err(DeferReason::Doubt {
+        if is_uncertain && self.transactions.is_none() {
+            return Err(DeferReason::Risk {
                 partition: writer.choose_partition(record),
             });
         }
@@ -164,7 +164,7 @@ impl KafkaSink {
         Ok(())
     }
 
-    /// Acknowledges a record that its trial has written. Records like it need no further trial.
+    /// Acknowledges a record that its probe has written. Records like it need no further probe.
     fn ack_record_sent_alone(&mut self, seq: Seq, record: &Record) {
         self.settings.acks.report_acked(seq);
         if let Some(topic) = self.topics.cached_topic_if_fresh(&record.topic, now_ms()) {

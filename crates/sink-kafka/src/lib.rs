@@ -17,6 +17,7 @@ mod exactly_once;
 mod librdkafka;
 pub mod parts;
 mod preflight;
+mod probe;
 mod producer;
 mod record_producer;
 mod reports;
@@ -24,7 +25,6 @@ mod request_limit;
 mod size;
 mod topic_writer;
 mod topics;
-mod trial;
 
 #[cfg(feature = "bench")]
 pub mod bench;
@@ -39,6 +39,7 @@ use exactly_once::committing::KafkaTransactionState;
 use futures_util::future::try_join_all;
 pub use librdkafka::pipelining::in_flight_limit_warning;
 pub use preflight::check_kafka_sink;
+use probe::{ProbeSend, SuspectRecordProducer};
 use producer::{ProducerSettings, SharedProducer};
 use rdkafka::producer::Producer as _;
 use reports::DeliveryReportQueue;
@@ -56,7 +57,6 @@ use tokio::time::Instant;
 pub(crate) use topics::LastSessionTopics;
 use topics::TopicCatalog;
 pub use topics::UnknownTopicPolicy;
-use trial::{SuspectRecordProducer, TrialSend};
 
 /// Pause between two checks whether the brokers are back or a missing topic exists.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
@@ -98,9 +98,9 @@ pub struct KafkaSink {
     turn_began_ms: Option<i64>,
     /// Set when `send` handed a record back that must wait until fewer records than this are in flight.
     awaits_in_flight_below: Option<usize>,
-    trial: Option<Box<TrialSend>>,
-    /// `None` until the first trial.
-    trial_producer: Option<SuspectRecordProducer>,
+    probe: Option<Box<ProbeSend>>,
+    /// `None` until the first probe.
+    probe_producer: Option<SuspectRecordProducer>,
     /// Why the cluster does not let us write.
     refused: Option<DeliveryError>,
     sizes: RecordSizeChecker,
@@ -108,7 +108,7 @@ pub struct KafkaSink {
     /// A smaller batch size that a topic requires. The producer is replaced as soon as nothing is in flight.
     next_batch_size: Option<u64>,
     batch_limit: Arc<AtomicU64>,
-    probe: JoinHandle<()>,
+    broker_probe: JoinHandle<()>,
 }
 
 impl KafkaSink {
@@ -144,7 +144,7 @@ impl KafkaSink {
         let batch_size = wanted_batch_size(&config).min(batch_limit.load(Ordering::Relaxed));
         let (producer, reports) = settings.create_producer(batch_size)?;
         let admin = LazyKafkaAdmin::new(&config);
-        let probe = settings.spawn_broker_probe(&producer, &admin);
+        let broker_probe = settings.spawn_broker_probe(&producer, &admin);
         Ok(Self {
             settings,
             producer,
@@ -158,14 +158,14 @@ impl KafkaSink {
             last_record_at_ms: 0,
             turn_began_ms: None,
             awaits_in_flight_below: None,
-            trial: None,
-            trial_producer: None,
+            probe: None,
+            probe_producer: None,
             refused: None,
             sizes: RecordSizeChecker::new(&config),
             batch_size,
             next_batch_size: None,
             batch_limit,
-            probe,
+            broker_probe,
         })
     }
 
@@ -214,8 +214,8 @@ impl KafkaSink {
         self.topics.drop_topic_writers();
         let old = std::mem::replace(&mut self.producer, producer);
         self.producer.context().copy_state_from_old_producer(old.context());
-        self.probe.abort();
-        self.probe = self.settings.spawn_broker_probe(&self.producer, &self.admin);
+        self.broker_probe.abort();
+        self.broker_probe = self.settings.spawn_broker_probe(&self.producer, &self.admin);
         self.batch_size = batch_size;
         self.next_batch_size = None;
         // Dropping a producer blocks until its threads have ended.
@@ -253,7 +253,7 @@ impl Sink for KafkaSink {
 
     async fn poll_reports(&mut self) {
         self.turn_began_ms = None;
-        self.trial_producer
+        self.probe_producer
             .iter()
             .for_each(SuspectRecordProducer::handle_reports_while_idle);
         self.reports.drain_reports_and_send_queued_records();
@@ -310,10 +310,10 @@ impl Sink for KafkaSink {
         let commits = self.transactions.is_some();
         let count = self.producer.context().activity.outstanding_record_count();
         let closing_extras = self.reports.lock_producer().stop();
-        self.probe.abort();
+        self.broker_probe.abort();
         // Dropping the clients waits for their threads, up to half a second.
         let second = self
-            .trial_producer
+            .probe_producer
             .take()
             .map(SuspectRecordProducer::discard_record_and_return_producer);
         let clients = (Arc::clone(&self.producer), self.admin.clone(), second);
@@ -334,6 +334,6 @@ impl Sink for KafkaSink {
 
 impl Drop for KafkaSink {
     fn drop(&mut self) {
-        self.probe.abort();
+        self.broker_probe.abort();
     }
 }

@@ -235,7 +235,13 @@ fn check_missing_topic(
         };
         return (finding, None);
     };
-    match create_event_topic(admin.client.inner(), name, wanted, size_limit, TopicCreationMode::Trial) {
+    match create_event_topic(
+        admin.client.inner(),
+        name,
+        wanted,
+        size_limit,
+        TopicCreationMode::ValidateOnly,
+    ) {
         Ok(limit) => (
             Finding::good(subject, "does not exist; it is created when the first event comes"),
             limit,
@@ -307,7 +313,7 @@ fn has_dynamic_topics(kafka: &config::KafkaConfig, pipeline: &config::Pipeline) 
         })
 }
 
-/// Compares the transaction timeout with the broker's maximum. A trial transaction would fence a running instance.
+/// Compares the transaction timeout with the broker's maximum. A probe transaction would fence a running instance.
 fn check_transaction_timeout(admin: &KafkaAdmin, kafka: &config::KafkaConfig, broker: i32) -> Option<Finding> {
     let limit: u128 = fetch_settings(admin, SettingsResource::Broker, broker)
         .ok()?

@@ -45,13 +45,13 @@ pub(crate) trait RecordProducer: Send {
     /// Adds the last record of a transaction.
     fn add_checkpoint(&mut self, checkpoint: &Record, opaque: usize) -> Result<(), TransactionError>;
 
-    /// The call goes on until its outcome is known, or `patience` is over. The sink sends nothing meanwhile.
-    fn start_call(&mut self, call: TransactionCall, patience: Option<Duration>) -> TransactionTask;
+    /// The call goes on until its outcome is known, or `timeout` is over. The sink sends nothing meanwhile.
+    fn start_call(&mut self, call: TransactionCall, timeout: Option<Duration>) -> TransactionTask;
 
     /// The sink closes, so a running call need not be repeated.
     fn stop_retrying_call(&mut self) {}
 
-    fn start_abort(&mut self, patience: Duration) -> TransactionTask;
+    fn start_abort(&mut self, timeout: Duration) -> TransactionTask;
 
     /// Drops all records. Returns the tasks that wait for the producer's threads.
     fn stop(&mut self) -> Vec<JoinHandle<()>>;

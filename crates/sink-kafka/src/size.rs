@@ -20,7 +20,7 @@ pub(crate) enum SizeVerdict {
     /// The sink must first measure the record. The record is offered again afterwards.
     Later,
     /// Only the broker can tell.
-    Doubtful,
+    Uncertain,
     TooLarge(DeliveryError),
 }
 
@@ -63,7 +63,7 @@ impl RecordSizeChecker {
     ) -> SizeVerdict {
         let unless_over = |limit, size| {
             if size > limit || plain > self.client_limit {
-                SizeVerdict::Doubtful
+                SizeVerdict::Uncertain
             } else {
                 SizeVerdict::Fits
             }
@@ -212,7 +212,7 @@ mod tests {
             headers: [].into(),
             partition: None,
             timestamp_ms: 0,
-            about: None,
+            metadata: None,
             encoded_from: None,
         };
         // 61 + length 1 + attributes 1 + time 1 + offset 1 + no key 1 + length 1 + value 5 + no headers 1

@@ -147,14 +147,14 @@ pub async fn check_risky_settings(config: &QueueConfig, pipeline: &Pipeline) -> 
 }
 
 fn reordering_warning(config: &QueueConfig) -> Option<Finding> {
-    let most = match &config.target {
+    let max = match &config.target {
         QueueTarget::Rabbitmq(rabbitmq) => rabbitmq.max_in_flight_per_key,
         QueueTarget::Aws(aws) => aws.max_in_flight_per_key,
         QueueTarget::Nats(_) | QueueTarget::Pubsub(_) | QueueTarget::Redis(_) => return None,
     };
     let text = format!(
-        "`max_in_flight_per_key: {most}`: if the target does not take an event, later events of its key can overtake \
+        "`max_in_flight_per_key: {max}`: if the target does not take an event, later events of its key can overtake \
          it. Remedy: remove that setting if consumers need the order"
     );
-    (most > 1).then(|| Finding::warning(format!("sink {}", config.id), text))
+    (max > 1).then(|| Finding::warning(format!("sink {}", config.id), text))
 }

@@ -9,7 +9,7 @@ const ENCODED: &AsciiSet = &CONTROLS.add(b'%');
 
 /// The id of the record's event.
 pub(crate) fn event_id(record: &Record) -> &str {
-    record.about.as_ref().map_or("", |about| &about.event_id)
+    record.metadata.as_ref().map_or("", |metadata| &metadata.event_id)
 }
 
 /// The id itself if it has 1 to `longest` printable ASCII characters, and else its SHA-256 in hexadecimal digits.
@@ -23,7 +23,11 @@ pub(crate) fn printable_or_hashed_id(id: &[u8], longest: usize) -> String {
 
 /// The id by which a target recognises a repeat of the record.
 pub(crate) fn dedup_id(prefix: &str, record: &Record, longest: usize) -> String {
-    let id = match record.about.as_ref().and_then(|about| about.id_scope.as_deref()) {
+    let id = match record
+        .metadata
+        .as_ref()
+        .and_then(|metadata| metadata.id_scope.as_deref())
+    {
         Some(scope) => [prefix, scope, ":", event_id(record)].concat(),
         None => [prefix, event_id(record)].concat(),
     };

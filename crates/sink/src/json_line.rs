@@ -158,7 +158,7 @@ mod tests {
             value: value.map(Bytes::copy_from_slice),
             headers: [].into(),
             timestamp_ms: 5,
-            about: None,
+            metadata: None,
             encoded_from: None,
         }
     }

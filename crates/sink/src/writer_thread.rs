@@ -144,13 +144,13 @@ impl WriterThread {
     ) -> Result<bool, DeliveryError> {
         let mut backoff = Backoff::with_doubling_delay(FIRST_RETRY_DELAY, MAX_RETRY_DELAY);
         let mut failed = false;
-        let mut most = MAX;
+        let mut max = MAX;
         while !self.stop.load(Ordering::Acquire) {
-            let (part, rest) = records.split_at(most.min(records.len()));
+            let (part, rest) = records.split_at(max.min(records.len()));
             match medium.write(part) {
                 Ok(()) => {
                     seqs[..part.len()].iter().for_each(|seq| self.acks.report_acked(*seq));
-                    (seqs, records, most) = (&seqs[part.len()..], rest, 2 * most);
+                    (seqs, records, max) = (&seqs[part.len()..], rest, 2 * max);
                     if !records.is_empty() {
                         backoff.reset();
                         continue;
@@ -163,7 +163,7 @@ impl WriterThread {
                 }
                 Err(error) if self.should_retry_write(&error) => {
                     // Begin again with one record, because a store may never have room for all of them at once.
-                    (failed, most) = (true, 1);
+                    (failed, max) = (true, 1);
                     if self.status.set_sink_problem(Some(error.text.clone())) {
                         tracing::warn!(error = %error, records = records.len(), "a write of the sink failed and will be retried");
                     }

@@ -16,7 +16,7 @@ use tailpost_source::contract::{
     TemporaryReaders, TestEvents,
 };
 use tailpost_source::select::ChangeSelector;
-use tailpost_source::{LogChannel, LogEnd, PipelineIdentity, PositionOrMarks, SourceError};
+use tailpost_source::{LogChannel, LogEnd, PipelineIdentity, PositionOrTraces, SourceError};
 
 use super::start::{find_replay_start, resolve_given_time};
 use super::{MongodbServer, collections, preflight, stream_oplog, test_events};
@@ -56,7 +56,7 @@ impl SetupCheck for MongodbSource {
         &'a self,
         identity: &'a PipelineIdentity,
         _first_start: Option<FirstStart<'a>>,
-        beginning: Option<&'a PositionOrMarks>,
+        beginning: Option<&'a PositionOrTraces>,
     ) -> BoxFuture<'a, Vec<Finding>> {
         Box::pin(preflight::check_mongodb_setup(&self.config, identity, beginning))
     }

@@ -152,7 +152,7 @@ impl MongodbServer {
             stages,
             (doc! {"cursor": {"batchSize": 0}}, is_expanded),
             Replies::Events {
-                most: REPLY_DOCUMENTS,
+                max: REPLY_DOCUMENTS,
                 wait: MAX_AWAIT_TIME,
             },
         )
@@ -176,7 +176,7 @@ impl MongodbServer {
                     stages,
                     (options, false),
                     Replies::Events {
-                        most: 1,
+                        max: 1,
                         wait: PROBE_TIMEOUT / 10,
                     },
                 )
@@ -244,7 +244,7 @@ impl MongodbServer {
         stages: Vec<Document>,
     ) -> Result<ChangeStream, MongodbError> {
         let replies = Replies::Events {
-            most: 1,
+            max: 1,
             wait: MAX_AWAIT_TIME / 100,
         };
         let mut filters = stages.iter().flat_map(|stage| stage.get_document("$match"));
@@ -347,7 +347,7 @@ impl MongodbServer {
         let trying = async {
             let stages = outbox_stages(patterns.iter().map(NamePattern::as_str), false);
             let replies = Replies::Events {
-                most: REPLY_DOCUMENTS,
+                max: REPLY_DOCUMENTS,
                 wait: MAX_AWAIT_TIME / 100,
             };
             let mut stream = self
@@ -372,7 +372,7 @@ impl MongodbServer {
     pub(crate) async fn read_inserts_from_oplog(
         &self,
         pattern: &NamePattern,
-        most: u32,
+        max: u32,
     ) -> Result<Vec<RawDocumentBuf>, MongodbError> {
         let patterns = std::slice::from_ref(pattern);
         let oldest = self.find_oldest_time(patterns, &self.query_topology().await?).await?;
@@ -383,7 +383,7 @@ impl MongodbServer {
                 .watch_single_events(only_database(patterns), oldest, stages)
                 .await?;
             stream.next_reply().await?;
-            while inserted.len() < most as usize
+            while inserted.len() < max as usize
                 && let Some(event) = stream.next_reply().await?.events()?.first()
             {
                 inserted.extend(event.get_document("fullDocument").map(ToOwned::to_owned));

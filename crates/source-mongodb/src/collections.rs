@@ -228,9 +228,9 @@ impl MongodbServer {
     pub(crate) async fn read_last_documents(
         &self,
         collection: &Collection,
-        most: u32,
+        max: u32,
     ) -> Result<Vec<RawDocumentBuf>, MongodbError> {
-        self.read_last_matches(collection, Document::new(), most, usize::MAX)
+        self.read_last_matches(collection, Document::new(), max, usize::MAX)
             .await
     }
 
@@ -238,13 +238,13 @@ impl MongodbServer {
         &self,
         collection: &Collection,
         filter: Document,
-        most: u32,
+        max: u32,
         max_bytes: usize,
     ) -> Result<Vec<RawDocumentBuf>, MongodbError> {
         let stages = vec![
             doc! {"$match": filter},
             doc! {"$sort": {"_id": -1}},
-            doc! {"$limit": most},
+            doc! {"$limit": max},
         ];
         self.aggregate(collection, stages, ReadTime::Now)
             .await?

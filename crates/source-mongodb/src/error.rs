@@ -7,7 +7,7 @@ use tailpost_clients::password::PasswordError;
 use tailpost_core::delivery::{DeliveryError, DeliveryErrorKind};
 use tailpost_core::position::ClusterTime;
 use tailpost_core::report::error_text::one_line_excerpt;
-use tailpost_source::error::{DatabaseError, Fault, GapKind, RecoveryAction, WaysOut};
+use tailpost_source::error::{DatabaseError, Fault, GapKind, RecoveryAction, Remedies};
 use tailpost_source::ownership::START_OF_OTHER_SERVER;
 use tailpost_source::table_coverage::renamed_outboxes::RowInRenamedOutbox;
 
@@ -81,19 +81,19 @@ pub enum MongodbError {
     #[error("another instance of this pipeline has the lock in the checkpoint's store")]
     LockTaken,
     #[error(
-        "the oplog no longer has cluster time {0}, so the events after the checkpoint may be gone. Remedy: {ways}",
-        ways = self.ways_out()
+        "the oplog no longer has cluster time {0}, so the events after the checkpoint may be gone. Remedy: {remedies}",
+        remedies = self.remedies()
     )]
     RolledOver(ClusterTime),
     #[error(
         "the server is another replica set than the checkpoint's, or was restored: {sign}. Remedy: {}",
-        self.ways_out()
+        self.remedies()
     )]
     OtherHistory { sign: &'static str },
     #[error(
         "another collection was renamed to the outbox `{0}`, and its documents are no events of the change stream. \
-         Remedy: {ways}",
-        ways = self.ways_out()
+         Remedy: {remedies}",
+        remedies = self.remedies()
     )]
     Replaced(String),
     #[error(transparent)]
@@ -200,19 +200,19 @@ impl DatabaseError for MongodbError {
         }
     }
 
-    fn ways_out(&self) -> WaysOut {
-        let ways = WaysOut::default();
+    fn remedies(&self) -> Remedies {
+        let remedies = Remedies::default();
         match self {
-            Self::RolledOver(_) => ways
+            Self::RolledOver(_) => remedies
                 .with_accept_gap("start once with --accept-gap, which continues at the oldest entry of the oplog")
                 .with_advice(format!("to keep a longer oplog, {KEEP_OPLOG}")),
-            Self::OtherHistory { .. } => ways.with_advice("correct the DSN").with_accept_gap(
+            Self::OtherHistory { .. } => remedies.with_advice("correct the DSN").with_accept_gap(
                 "or start once with --accept-gap, which sends this server's events from the time of the last \
                  published event on",
             ),
-            Self::RenamedOutbox(error) => error.ways_out(),
-            Self::Replaced(_) => ways.with_accept_gap("if they need not be sent, start once with --accept-gap"),
-            _ => ways,
+            Self::RenamedOutbox(error) => error.remedies(),
+            Self::Replaced(_) => remedies.with_accept_gap("if they need not be sent, start once with --accept-gap"),
+            _ => remedies,
         }
     }
 }

@@ -8,7 +8,7 @@ use tailpost_core::position::{LogPosition, Position};
 use tailpost_core::report::error_text::error_chain;
 use tailpost_core::report::finding::Finding;
 use tailpost_source::contract::{DatabaseLeftovers, OwnershipEvidence};
-use tailpost_source::{PipelineIdentity, PositionOrMarks, RecoveryOverride, SourceError};
+use tailpost_source::{PipelineIdentity, PositionOrTraces, RecoveryOverride, SourceError};
 use tailpost_stores::checkpoints::lock::CheckpointLock;
 
 use super::collections::compare_with_selection;
@@ -25,7 +25,7 @@ const OPLOG: &str = "oplog";
 pub(crate) async fn check_mongodb_setup(
     config: &MongodbSourceConfig,
     identity: &PipelineIdentity,
-    beginning: Option<&PositionOrMarks>,
+    beginning: Option<&PositionOrTraces>,
 ) -> Vec<Finding> {
     let mut findings = Vec::new();
     if let Err(error) = Box::pin(run_checks(config, identity, beginning, &mut findings)).await {
@@ -37,7 +37,7 @@ pub(crate) async fn check_mongodb_setup(
 async fn run_checks(
     config: &MongodbSourceConfig,
     identity: &PipelineIdentity,
-    beginning: Option<&PositionOrMarks>,
+    beginning: Option<&PositionOrTraces>,
     findings: &mut Vec<Finding>,
 ) -> Result<(), MongodbError> {
     let server = &MongodbServer::connect(&config.dsn).await?;
@@ -118,7 +118,7 @@ async fn check_values(
     server: &MongodbServer,
     config: &MongodbSourceConfig,
     facts: &ServerFacts,
-    beginning: Option<&PositionOrMarks>,
+    beginning: Option<&PositionOrTraces>,
 ) -> Result<Vec<Finding>, MongodbError> {
     const MAX_SAMPLED: usize = 20;
     const EARLIER_VALUES: &str = "an earlier version of tailpost has run this pipeline. It wrote whole doubles, legacy UUIDs, very \
@@ -188,7 +188,7 @@ pub(crate) async fn find_objects_to_remove(
         found: Vec::new(),
         reader: is_running.then(|| "an instance holds its lock".to_owned()),
         may_hold_events: true,
-        doubt: evidence.describe_deselected_patterns(),
+        risk: evidence.describe_deselected_patterns(),
         unchecked: Vec::from_iter(
             evidence
                 .saved

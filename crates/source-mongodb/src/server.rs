@@ -34,9 +34,9 @@ pub(crate) struct MongodbServer(Client);
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Replies {
     Documents,
-    /// The server searches until it has `most` events, or until the oplog's end. There it waits up to `wait`.
+    /// The server searches until it has `max` events, or until the oplog's end. There it waits up to `wait`.
     Events {
-        most: u32,
+        max: u32,
         wait: Duration,
     },
 }
@@ -52,7 +52,7 @@ struct CursorWatch {
     action: &'static str,
     /// Marks the cursor's requests in the server's list of operations.
     comment: String,
-    patience: Duration,
+    time_limit: Duration,
 }
 
 impl WatchedCursor {
@@ -64,7 +64,7 @@ impl WatchedCursor {
     }
 
     pub(crate) fn set_transfer_time_limit(&mut self, limit: Duration) {
-        self.watch.patience = limit;
+        self.watch.time_limit = limit;
     }
 }
 
@@ -76,9 +76,9 @@ impl CursorWatch {
         tokio::select! {
             biased; // an answer counts, even if it comes late
             reply = reply => reply.map_err(|error| MongodbError::from_driver(self.action, error)),
-            () = wait_until_answer_is_lost(self.patience, || self.look_at_request()) => Err(MongodbError::Unavailable {
+            () = wait_until_answer_is_lost(self.time_limit, || self.look_at_request()) => Err(MongodbError::Unavailable {
                 action: self.action,
-                reason: format!("the server was silent for {} s", self.patience.as_secs()),
+                reason: format!("the server was silent for {} s", self.time_limit.as_secs()),
             }),
         }
     }
@@ -247,7 +247,7 @@ impl MongodbServer {
             server: self.clone(),
             action,
             comment: format!("tailpost {}", ObjectId::new()),
-            patience: TRANSFER_TIMEOUT,
+            time_limit: TRANSFER_TIMEOUT,
         };
         command.insert("comment", &watch.comment);
         let database = self.0.database(database);
@@ -256,8 +256,8 @@ impl MongodbServer {
             .comment(Bson::String(watch.comment.clone()));
         let opening = match replies {
             Replies::Documents => opening.batch_size(REPLY_DOCUMENTS),
-            Replies::Events { most, wait } => opening
-                .batch_size(most)
+            Replies::Events { max, wait } => opening
+                .batch_size(max)
                 .cursor_type(CursorType::TailableAwait)
                 .max_time(wait),
         };

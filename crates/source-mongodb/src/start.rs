@@ -9,7 +9,7 @@ use tailpost_core::position::{ClusterTime, LogPosition, MongodbIdentity, Mongodb
 use tailpost_core::report::diagnosis::Diagnosis;
 use tailpost_source::ownership::{ApprovedStart, EarlierRun, START_OF_OTHER_SERVER, judge_earlier_runs};
 use tailpost_source::{
-    PipelineIdentity, PositionOrMarks, RecoveryOverride, SourceError, checkpoint_to_source_position,
+    PipelineIdentity, PositionOrTraces, RecoveryOverride, SourceError, checkpoint_to_source_position,
 };
 
 use super::MongodbError;
@@ -135,14 +135,14 @@ impl OplogStart<'_> {
     pub(crate) async fn plan(
         self,
         identity: &PipelineIdentity,
-        beginning: &PositionOrMarks,
+        beginning: &PositionOrTraces,
         recovery: RecoveryOverride,
     ) -> Result<StartPlan, SourceError> {
-        let mut runs = identity.classify_earlier_runs(beginning.marks.found.clone(), None);
-        for marks in [&mut runs.own, &mut runs.alike] {
-            marks.retain(|mark| {
-                identity.is_mark_in_own_state_folder(mark)
-                    || mark.position().is_none_or(|saved| self.may_be_of_this_server(saved))
+        let mut runs = identity.classify_earlier_runs(beginning.traces.found.clone(), None);
+        for traces in [&mut runs.own, &mut runs.alike] {
+            traces.retain(|trace| {
+                identity.is_trace_in_own_state_folder(trace)
+                    || trace.position().is_none_or(|saved| self.may_be_of_this_server(saved))
             });
         }
         let approved = identity.check_pipeline_may_start(None, beginning.from.as_ref(), &runs, recovery)?;

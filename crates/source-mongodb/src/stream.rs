@@ -132,9 +132,12 @@ impl OplogConnection<'_> {
             if last.as_ref() != Some(&assembler.position) {
                 for batch in assembled.batches {
                     let unsent = &mut Some(batch);
-                    if timeout(batches.patience(self.options.stall_timeout), batches.send_batch(unsent))
-                        .await
-                        .is_err()
+                    if timeout(
+                        batches.room_timeout(self.options.stall_timeout),
+                        batches.send_batch(unsent),
+                    )
+                    .await
+                    .is_err()
                     {
                         drop((replies, reading));
                         return Err(self.wait_for_room(unsent, batches).await);

@@ -15,7 +15,7 @@ use tailpost_source::contract::{
     Removal, ReplayableLog, SetupCheck, Source, StreamRequest, TemporaryReaderStart, TemporaryReaders, TestEvents,
 };
 use tailpost_source::select::ChangeSelector;
-use tailpost_source::{LogChannel, LogEnd, PipelineIdentity, PositionOrMarks, SourceError};
+use tailpost_source::{LogChannel, LogEnd, PipelineIdentity, PositionOrTraces, SourceError};
 use tailpost_sql::{SqlDatabase, SqlRows, TableConnection, connect_and_query_log_end};
 
 use super::monitor::outbox_size;
@@ -72,7 +72,7 @@ impl SetupCheck for MysqlSource {
         &'a self,
         identity: &'a PipelineIdentity,
         first_start: Option<FirstStart<'a>>,
-        beginning: Option<&'a PositionOrMarks>,
+        beginning: Option<&'a PositionOrTraces>,
     ) -> BoxFuture<'a, Vec<Finding>> {
         Box::pin(preflight::check_mysql_setup(
             &self.config,

@@ -9,7 +9,7 @@ use tailpost_clients::hosting::DatabaseHosting;
 use tailpost_clients::mysql::MysqlClientError;
 use tailpost_clients::mysql::packet::{MysqlServerError, OR_BY_ROLE};
 use tailpost_core::position::{BinlogCoordinates, MysqlPosition, ServerIdentity};
-use tailpost_source::error::{DatabaseError, Fault, GapKind, REUSED_IDS, RecoveryAction, WaysOut};
+use tailpost_source::error::{DatabaseError, Fault, GapKind, REUSED_IDS, RecoveryAction, Remedies};
 use tailpost_source::ownership::START_OF_OTHER_SERVER;
 use tailpost_source::table_coverage::renamed_outboxes::RowInRenamedOutbox;
 
@@ -104,7 +104,7 @@ pub enum MysqlError {
     #[error(
         "the server has purged binlog files that tailpost still needs: {detail}. The saved position is {saved}; the \
          oldest position on the server is {oldest}. Remedy: {}",
-        self.ways_out()
+        self.remedies()
     )]
     Purged {
         hosting: DatabaseHosting,
@@ -115,13 +115,13 @@ pub enum MysqlError {
     #[error(
         "the position {saved} includes transactions that the server does not have ({missing}): the server lost them, \
          was restored from a backup, or is a different server. Remedy: {}",
-        self.ways_out()
+        self.remedies()
     )]
     Ahead { saved: Box<MysqlPosition>, missing: String },
     #[error(
         "the DSN leads to a different server: found {found}, but the checkpoint refers to binlog files of {saved}, \
          which this server does not have. Remedy: {}",
-        self.ways_out()
+        self.remedies()
     )]
     OtherServer {
         found: ServerIdentity,
@@ -129,7 +129,7 @@ pub enum MysqlError {
     },
     #[error(
         "the checkpoint uses {saved}, but the server {found}. Remedy: {}",
-        self.ways_out()
+        self.remedies()
     )]
     OtherKind { saved: &'static str, found: &'static str },
     #[error("the start position is a {given}, but the server {found}. Remedy: if {START_OF_OTHER_SERVER}")]
@@ -164,7 +164,7 @@ pub enum MysqlError {
     #[error(
         "the position {place} is beyond 4 GiB in its binlog file, and the replication protocol cannot start there. \
          Remedy: {}",
-        self.ways_out()
+        self.remedies()
     )]
     BeyondProtocol { place: BinlogCoordinates },
 
@@ -196,7 +196,7 @@ pub enum MysqlError {
     #[error(
         "`{verb}` on table `{table}` was written to the binlog as a statement, at {place}, so tailpost cannot read \
          its rows. A session or the server has binlog_format = STATEMENT or MIXED. Remedy: {}",
-        self.ways_out()
+        self.remedies()
     )]
     StatementForm {
         verb: String,
@@ -207,7 +207,7 @@ pub enum MysqlError {
     #[error(
         "a row of `{table}` at {place} came without its column `{column}`: a connection of the application, or the \
          server, has a binlog_row_image other than FULL. Remedy: {}",
-        self.ways_out()
+        self.remedies()
     )]
     RowIncomplete {
         table: String,
@@ -218,7 +218,7 @@ pub enum MysqlError {
         "an update of `{table}` in transaction {transaction}, at {place}, changed a part of the JSON document \
          `{column}`, and the binlog has only that part: a connection of the application, or the server, has \
          PARTIAL_JSON in binlog_row_value_options. Remedy: {}",
-        self.ways_out()
+        self.remedies()
     )]
     PartialUpdate {
         table: String,
@@ -230,7 +230,7 @@ pub enum MysqlError {
         "key column `{column}` of `{table}` at {place} is not in the database any more as it was when the row was \
          written, or the DSN's user may not see the column. The binlog does not say whether its {bytes} bytes are a \
          UUID, INET4, INET6 or BINARY value, so the format of the record's key could change. Remedy: {}",
-        self.ways_out()
+        self.remedies()
     )]
     KeyForm {
         table: String,
@@ -266,7 +266,7 @@ pub enum MysqlError {
         "the server's binlog is not the one that the position {saved} was saved in: {evidence}. The binlog was \
          reset, or the server was rebuilt, restored or replaced, so the events after that position in the old binlog \
          are missing. Remedy: {}",
-        self.ways_out()
+        self.remedies()
     )]
     OtherLog {
         saved: Box<MysqlPosition>,
@@ -284,7 +284,7 @@ pub enum MysqlError {
     #[error(
         "transaction {transaction} rolled back rows at {place}, but {events} of its events are published already, \
          because the transaction is too large to buffer. Remedy: {}",
-        self.ways_out()
+        self.remedies()
     )]
     RolledBack {
         transaction: String,
@@ -294,7 +294,7 @@ pub enum MysqlError {
     #[error(
         "XA transaction {xid} and the other prepared XA transactions together hold more than {limit} bytes of \
          events, which is the most that tailpost buffers. Remedy: {}",
-        self.ways_out()
+        self.remedies()
     )]
     XaTooLarge { xid: String, limit: usize },
     #[error(transparent)]
@@ -302,13 +302,13 @@ pub enum MysqlError {
     #[error(
         "the server wrote an incident event into its binlog at {place}: `{message}`; changes may be missing from the \
          binlog. Remedy: {}",
-        self.ways_out()
+        self.remedies()
     )]
     Incident { place: BinlogCoordinates, message: String },
     #[error(
         "transaction {transaction} has rows at {place} that the server split into fragments (PARTIAL_ROW_DATA), \
          which tailpost cannot read. Remedy: {}",
-        self.ways_out()
+        self.remedies()
     )]
     Fragments {
         place: BinlogCoordinates,
@@ -397,11 +397,11 @@ impl DatabaseError for MysqlError {
         }
     }
 
-    fn ways_out(&self) -> WaysOut {
-        let ways = WaysOut::default();
+    fn remedies(&self) -> Remedies {
+        let remedies = Remedies::default();
         match self {
-            Self::Ownership(error) => error.ways_out(),
-            Self::Purged { hosting, .. } => ways
+            Self::Ownership(error) => error.remedies(),
+            Self::Purged { hosting, .. } => remedies
                 .with_advice("with GTIDs, point the DSN at a replica that still has these transactions")
                 .with_accept_gap(
                     "otherwise start once with --accept-gap to continue from the oldest position; the events in \
@@ -411,24 +411,26 @@ impl DatabaseError for MysqlError {
                     "for the future, {}",
                     managed::remedy_for_short_retention(*hosting)
                 )),
-            Self::Ahead { .. } => ways
+            Self::Ahead { .. } => remedies
                 .with_advice("point the DSN at the right server")
                 .with_accept_gap(
                     "or start once with --accept-gap to continue with the transactions that this server has; the \
                      events in files that it has purged are lost",
                 )
                 .with_advice(REUSED_IDS),
-            Self::OtherServer { .. } => ways.with_advice("point the DSN at the right server").with_accept_gap(
-                "or start once with --accept-gap to continue from this server's oldest binlog file; the events \
+            Self::OtherServer { .. } => remedies
+                .with_advice("point the DSN at the right server")
+                .with_accept_gap(
+                    "or start once with --accept-gap to continue from this server's oldest binlog file; the events \
                  in files that it has purged are lost",
-            ),
-            Self::OtherKind { .. } => ways
+                ),
+            Self::OtherKind { .. } => remedies
                 .with_advice("undo the change of the server or its settings")
                 .with_accept_gap(
                     "or start once with --accept-gap to continue from the server's oldest binlog file; the events in \
                      files that it has purged are lost",
                 ),
-            Self::BeyondProtocol { .. } => ways
+            Self::BeyondProtocol { .. } => remedies
                 .with_from_slot(
                     "set `start` to the beginning of that file and start once with --from-slot, which sends the \
                      file's events again",
@@ -438,7 +440,7 @@ impl DatabaseError for MysqlError {
                      next file; the events in the rest of this file are lost",
                 )
                 .with_advice("for the future, turn GTIDs on (gtid_mode)"),
-            Self::StatementForm { transaction, .. } => ways
+            Self::StatementForm { transaction, .. } => remedies
                 .with_advice(format!(
                     "set binlog_format to ROW, and send the changes of transaction {transaction} in that table by \
                      hand"
@@ -447,19 +449,19 @@ impl DatabaseError for MysqlError {
                     "then start once with --accept-gap, which skips all such statements that are in the binlog at \
                      that time",
                 ),
-            Self::RowIncomplete { .. } => ways
+            Self::RowIncomplete { .. } => remedies
                 .with_advice("set binlog_row_image to FULL, and send the row's event by hand")
                 .with_accept_gap(
                     "then start once with --accept-gap, which skips all such rows that are in the binlog at that \
                      time",
                 ),
-            Self::PartialUpdate { .. } => ways
+            Self::PartialUpdate { .. } => remedies
                 .with_advice("unset that option, and send the current values of the affected rows by hand")
                 .with_accept_gap(
                     "then start once with --accept-gap, which skips all such updates that are in the binlog at that \
                      time",
                 ),
-            Self::KeyForm { .. } => ways
+            Self::KeyForm { .. } => remedies
                 .with_advice(
                     "GRANT SELECT on the table, if that privilege is missing. Otherwise restore the column's old \
                      name and type until tailpost has read up to the ALTER TABLE",
@@ -468,29 +470,29 @@ impl DatabaseError for MysqlError {
                     "or start once with --accept-gap, which publishes such keys as bytes (`\\x…`) for all rows that \
                      are in the binlog at that time",
                 ),
-            Self::OtherLog { .. } => ways
+            Self::OtherLog { .. } => remedies
                 .with_advice("point the DSN at the right server")
                 .with_accept_gap(
                     "or start once with --accept-gap to publish all events that this server's binlog has; the events \
                      in files that it has purged are lost",
                 )
                 .with_advice(REUSED_IDS),
-            Self::RolledBack { .. } => ways
+            Self::RolledBack { .. } => remedies
                 .with_accept_gap(
                     "check which events were published, then start once with --accept-gap to continue after the \
                      transaction",
                 )
                 .with_advice("do not write to non-transactional tables in such large transactions"),
-            Self::RenamedOutbox(error) => error.ways_out(),
-            Self::XaTooLarge { .. } => ways
+            Self::RenamedOutbox(error) => error.remedies(),
+            Self::XaTooLarge { .. } => remedies
                 .with_accept_gap(
                     "send this transaction's events by hand, then start once with --accept-gap to skip its rows",
                 )
                 .with_advice("for the future, use smaller XA transactions"),
             Self::Incident { .. } => {
-                ways.with_accept_gap("check which changes were lost, then start once with --accept-gap")
+                remedies.with_accept_gap("check which changes were lost, then start once with --accept-gap")
             }
-            Self::Fragments { .. } => ways
+            Self::Fragments { .. } => remedies
                 .with_advice(
                     "raise binlog_row_event_fragment_threshold above the size of the largest row. If the rows belong \
                      to this pipeline, send them by hand",
@@ -499,7 +501,7 @@ impl DatabaseError for MysqlError {
                     "then start once with --accept-gap, which skips all such rows that are in the binlog at that \
                      time",
                 ),
-            _ => ways,
+            _ => remedies,
         }
     }
 }

@@ -38,7 +38,7 @@ pub(crate) async fn find_objects_to_remove(
         found: Vec::new(),
         reader: holder.map(|(connection, _)| format!("connection {connection} holds its lock")),
         may_hold_events: successor.is_none(),
-        doubt: evidence.describe_deselected_patterns(),
+        risk: evidence.describe_deselected_patterns(),
         unchecked: Vec::from_iter(saved.map(|_| unchecked)),
     })
 }
@@ -53,12 +53,12 @@ fn find_new_name_of_renamed_pipeline(evidence: OwnershipEvidence<'_>) -> Option<
         .as_ref()
         .map(|run| run.started_us)
         .filter(|time| *time > 0)?;
-    let successor = evidence.marks.iter().find(|mark| {
-        mark.pipeline != evidence.identity.name()
-            && mark
+    let successor = evidence.traces.iter().find(|trace| {
+        trace.pipeline != evidence.identity.name()
+            && trace
                 .position()
                 .is_some_and(|position| position.log_coordinates() > saved.log_coordinates())
-            && mark.read_by.as_ref().is_some_and(|other| {
+            && trace.read_by.as_ref().is_some_and(|other| {
                 other
                     .history
                     .first_run
@@ -68,5 +68,5 @@ fn find_new_name_of_renamed_pipeline(evidence: OwnershipEvidence<'_>) -> Option<
                     && own.file.selected.difference(&other.file.selected).is_empty()
             })
     });
-    successor.map(|mark| mark.pipeline.as_str())
+    successor.map(|trace| trace.pipeline.as_str())
 }

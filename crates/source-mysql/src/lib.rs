@@ -87,7 +87,7 @@ impl BinlogReader {
             selector: ChangeSelector::for_mysql(&self.config).with_name_case(facts.variables.name_case()),
             report: self.report.clone(),
             ddl_seen: Arc::default(),
-            stall_timeout: log.batches.patience(self.options.stall_timeout),
+            stall_timeout: log.batches.room_timeout(self.options.stall_timeout),
             progress_timeout: self.options.progress_timeout,
             until: (self.options.once && !is_diverted).then_some(log_end),
             from: position.clone(),
@@ -210,7 +210,7 @@ impl BinlogReader {
             let rows = MysqlSource::new(&self.config).into_rows();
             let beginning = identity.load_start_position(&rows, log).await?;
             let admission = ownership_check
-                .check_pipeline_may_start(beginning.from.as_ref(), beginning.marks.found, recovery)
+                .check_pipeline_may_start(beginning.from.as_ref(), beginning.traces.found, recovery)
                 .await?;
             Ok::<_, SourceError>((beginning.from, admission))
         };

@@ -9,7 +9,7 @@ use tailpost_clients::postgres::{PostgresClientError, PostgresServerError};
 use tailpost_clients::tls::{TlsSetupError, is_tls_protocol_error};
 use tailpost_core::position::{Lsn, PostgresPosition};
 use tailpost_source::OwnershipError;
-use tailpost_source::error::{DatabaseError, Fault, GapKind, REUSED_IDS, RecoveryAction, WaysOut};
+use tailpost_source::error::{DatabaseError, Fault, GapKind, REUSED_IDS, RecoveryAction, Remedies};
 use tailpost_source::table_coverage::renamed_outboxes::RowInRenamedOutbox;
 
 use super::connection::managed;
@@ -82,7 +82,7 @@ pub enum PostgresError {
     #[error(
         "publication `{publication}` did not exist yet at the position where slot `{slot}` must continue ({detail}): \
          a publication must be created before its slot. Remedy: {}",
-        self.ways_out()
+        self.remedies()
     )]
     PublicationTooYoung {
         publication: String,
@@ -152,7 +152,7 @@ pub enum PostgresError {
     #[error(
         "replication slot `{slot}` is gone, so the log after the checkpoint at {saved} cannot be read: events may be \
          missing. Remedy: {}",
-        self.ways_out()
+        self.remedies()
     )]
     SlotLost { slot: String, saved: Box<PostgresPosition> },
     #[error("replication slot `{slot}` is {found}, expected {expected}. Remedy: {remedy}")]
@@ -165,13 +165,13 @@ pub enum PostgresError {
     #[error(
         "replication slot `{slot}` was invalidated by the server ({reason}), expected a valid slot: the unread log \
          is gone and events may be missing. Remedy: {}",
-        self.ways_out()
+        self.remedies()
     )]
     SlotInvalidated { slot: String, reason: String },
     #[error(
         "replication slot `{slot}` is at {confirmed}, ahead of the checkpoint at {saved}: the slot was recreated or \
          advanced, and the events between these positions may be missing. Remedy: {}",
-        self.ways_out()
+        self.remedies()
     )]
     SlotAhead { slot: String, confirmed: Lsn, saved: Lsn },
     #[error("replication slot `{slot}` is active for pid {pid}: waiting until it is free")]
@@ -191,7 +191,7 @@ pub enum PostgresError {
     #[error(
         "replication slot `{slot}` is gone and the pipeline has no checkpoint, but {place} shows that pipeline \
          `{pipeline}` has run before: events may be missing. Remedy: {}",
-        self.ways_out()
+        self.remedies()
     )]
     SlotAndCheckpointLost {
         slot: String,
@@ -201,19 +201,19 @@ pub enum PostgresError {
     #[error(
         "the server's log is not the one that the position {saved} was saved in: {evidence}. The server was \
          restored, rewound or replaced, so published events may be missing from its database. Remedy: {}",
-        self.ways_out()
+        self.remedies()
     )]
     OtherLog { saved: Lsn, evidence: String },
     #[error(
         "the checkpoint is from a different server: this server has system identifier {found}, and the checkpoint \
          has {saved}. Remedy: {}",
-        self.ways_out()
+        self.remedies()
     )]
     OtherServer { found: u64, saved: u64 },
     #[error(
         "the server is on timeline {found}, but the checkpoint at {saved} is on timeline {timeline}, and {reason}. \
          Remedy: {}",
-        self.ways_out()
+        self.remedies()
     )]
     Timeline {
         found: u32,
@@ -224,14 +224,14 @@ pub enum PostgresError {
     #[error(
         "the server is on timeline {found}, older than the checkpoint at {saved} on timeline {timeline}: this server \
          is a former primary, and another server was promoted. Remedy: {}",
-        self.ways_out()
+        self.remedies()
     )]
     OlderTimeline { found: u32, timeline: u32, saved: Lsn },
     #[error(
         "events up to {relayed} on timeline {timeline} were published, but the server was promoted to timeline \
          {found} at {switch_point}, before it had received them all: some published events are not in its database. \
          Remedy: {}",
-        self.ways_out()
+        self.remedies()
     )]
     PastSwitchPoint {
         /// The end of the last transaction or message with relayed events, or the commit LSN of a partly relayed
@@ -246,7 +246,7 @@ pub enum PostgresError {
     #[error(
         "replication slot `{slot}` {found} on the server that was promoted to timeline {timeline}: the slot was not \
          synchronised to that server, so the log after {saved} cannot be read and events may be missing. Remedy: {}",
-        self.ways_out()
+        self.remedies()
     )]
     SlotNotSynchronised {
         slot: String,
@@ -259,7 +259,7 @@ pub enum PostgresError {
     #[error(
         "the checkpoint at {saved} is beyond the end of the server's log at {end}: the server lost log that tailpost \
          had already read, or it is a different server. Remedy: {}",
-        self.ways_out()
+        self.remedies()
     )]
     BeyondLog { saved: Lsn, end: Lsn },
     #[error(
@@ -456,12 +456,12 @@ impl DatabaseError for PostgresError {
         }
     }
 
-    fn ways_out(&self) -> WaysOut {
-        let ways = WaysOut::default();
+    fn remedies(&self) -> Remedies {
+        let remedies = Remedies::default();
         match self {
-            Self::Ownership(error) => error.ways_out(),
-            Self::OnStandby { source, .. } => source.ways_out(),
-            Self::PublicationTooYoung { slot, .. } => ways
+            Self::Ownership(error) => error.remedies(),
+            Self::OnStandby { source, .. } => source.remedies(),
+            Self::PublicationTooYoung { slot, .. } => remedies
                 .with_advice("if the database has an older publication with these tables, name it in `publication`")
                 .with_accept_gap(format!(
                     "otherwise run SELECT pg_replication_slot_advance('{slot}', pg_current_wal_lsn()), or better \
@@ -469,8 +469,8 @@ impl DatabaseError for PostgresError {
                      --accept-gap. The events before that position are lost, unless an outbox table still has their \
                      rows: then give --refill instead"
                 )),
-            Self::RenamedOutbox(error) => error.ways_out(),
-            Self::SlotLost { slot, .. } => ways
+            Self::RenamedOutbox(error) => error.remedies(),
+            Self::SlotLost { slot, .. } => remedies
                 .with_advice(format!(
                     "if the DSN or `slot` was changed, change it back. If slot `{slot}_replay` exists, run SELECT \
                      pg_copy_logical_replication_slot('{slot}_replay', '{slot}')"
@@ -479,31 +479,31 @@ impl DatabaseError for PostgresError {
                     "otherwise start once with --accept-gap to create a new slot and continue from now; the events \
                      since the checkpoint are lost",
                 ),
-            Self::SlotInvalidated { reason, .. } => ways
+            Self::SlotInvalidated { reason, .. } => remedies
                 .with_accept_gap(
                     "start once with --accept-gap to create a new slot and continue from now; the events since the \
                      checkpoint are lost",
                 )
                 .with_advice(format!("to prevent this in future, {}", invalidation_remedy(reason))),
-            Self::SlotAhead { confirmed, .. } => ways
+            Self::SlotAhead { confirmed, .. } => remedies
                 .with_advice("if the pipeline has run with another state folder or checkpoint, use that one")
                 .with_accept_gap(format!(
                     "otherwise start once with --accept-gap to continue from {confirmed}; the events in between are \
                      lost, unless this pipeline has sent them"
                 )),
-            Self::SlotAndCheckpointLost { .. } => ways
+            Self::SlotAndCheckpointLost { .. } => remedies
                 .with_advice("if the DSN or `slot` was changed, change it back")
                 .with_accept_gap(
                     "otherwise start once with --accept-gap to create a new slot; the events since that run are lost",
                 ),
-            Self::OtherLog { .. } => ways
+            Self::OtherLog { .. } => remedies
                 .with_advice("point the DSN at the right server")
                 .with_accept_gap(
                     "or start once with --accept-gap to publish all events that this server's slot holds, some \
                      perhaps for the second time",
                 )
                 .with_advice(REUSED_IDS),
-            Self::OtherServer { .. } => ways
+            Self::OtherServer { .. } => remedies
                 .with_advice(
                     "point the DSN at the right server, or give this pipeline another `metadata.name` if it is a \
                      second pipeline",
@@ -512,30 +512,34 @@ impl DatabaseError for PostgresError {
                     "if the pipeline has moved to this server for good, start once with --from-slot; the events that \
                      the old server still held, and those from before the new slot, are lost",
                 ),
-            Self::Timeline { .. } => ways.with_advice("point the DSN at the right server").with_accept_gap(
-                "or check at which position the fail-over happened, then start once with --accept-gap to publish \
+            Self::Timeline { .. } => remedies
+                .with_advice("point the DSN at the right server")
+                .with_accept_gap(
+                    "or check at which position the fail-over happened, then start once with --accept-gap to publish \
                  all events that this server's slot holds",
-            ),
-            Self::OlderTimeline { .. } => ways.with_advice("point the DSN at the promoted server").with_from_slot(
-                "start once with --from-slot only if this server should be the primary again; the events that \
+                ),
+            Self::OlderTimeline { .. } => remedies
+                .with_advice("point the DSN at the promoted server")
+                .with_from_slot(
+                    "start once with --from-slot only if this server should be the primary again; the events that \
                  the promoted server still holds are then lost",
-            ),
-            Self::PastSwitchPoint { resume, .. } => ways
+                ),
+            Self::PastSwitchPoint { resume, .. } => remedies
                 .with_accept_gap(format!(
                     "review these events, then start once with --accept-gap to continue from {resume}"
                 ))
                 .with_advice("to prevent this in future, set synchronized_standby_slots on the primary"),
-            Self::SlotNotSynchronised { how, .. } => ways
+            Self::SlotNotSynchronised { how, .. } => remedies
                 .with_accept_gap(
                     "start once with --accept-gap to create a new slot and continue from now; the events since the \
                      checkpoint are lost",
                 )
                 .with_advice(format!("before the next promotion, {how}")),
-            Self::BeyondLog { .. } => ways
+            Self::BeyondLog { .. } => remedies
                 .with_advice("point the DSN at the right server")
                 .with_accept_gap("or start once with --accept-gap to publish all events that this server's slot holds")
                 .with_advice(REUSED_IDS),
-            _ => ways,
+            _ => remedies,
         }
     }
 }

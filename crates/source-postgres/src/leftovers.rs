@@ -147,13 +147,13 @@ pub(crate) async fn find_objects_to_remove(
             }
         }
         leftovers.may_hold_events = other_user.is_none();
-        let doubt = planner.reason_to_keep_main_slot(slot);
+        let risk = planner.reason_to_keep_main_slot(slot);
         leftovers
             .found
-            .push(planner.plan_slot_removal(&config.slot, other_user.clone(), doubt));
+            .push(planner.plan_slot_removal(&config.slot, other_user.clone(), risk));
     }
     if leftovers.reader.is_none() {
-        leftovers.doubt = Box::pin(planner.reason_events_may_be_unpublished(other_user.as_deref())).await?;
+        leftovers.risk = Box::pin(planner.reason_events_may_be_unpublished(other_user.as_deref())).await?;
         leftovers
             .unchecked
             .extend(planner.describe_outboxes_not_in_publication().await?);
@@ -173,7 +173,7 @@ pub(crate) async fn find_objects_to_remove(
             && planner
                 .own_slot_reader_records()
                 .any(|own| own.history.created_slots.replay);
-        let doubt = match &server.slot {
+        let risk = match &server.slot {
             _ if !is_created => Some(NOT_CREATED),
             Some(main) if planner.is_idle_and_ahead_of_checkpoint(main) => {
                 Some("the new reader of the main slot may need it")
@@ -182,7 +182,7 @@ pub(crate) async fn find_objects_to_remove(
         };
         leftovers
             .found
-            .push(planner.plan_slot_removal(&replay_name, other_user, doubt));
+            .push(planner.plan_slot_removal(&replay_name, other_user, risk));
     }
     leftovers
         .found
@@ -273,17 +273,17 @@ impl LeftoverRemovalPlanner<'_> {
 
     /// A renamed pipeline has the checkpoint before it has read the slot.
     fn renamed_pipeline_using_slot(&self, name: &str) -> Option<&String> {
-        let successor = self.evidence.marks.iter().find(|mark| {
-            let marked_slot = mark.read_by.as_ref().and_then(|read_by| read_by.file.slot.as_ref());
-            let reached = mark
+        let successor = self.evidence.traces.iter().find(|trace| {
+            let marked_slot = trace.read_by.as_ref().and_then(|read_by| read_by.file.slot.as_ref());
+            let reached = trace
                 .position()
                 .and_then(|position| lsn_if_same_server(position, self.server));
-            mark.pipeline != self.evidence.identity.name()
+            trace.pipeline != self.evidence.identity.name()
                 && marked_slot.is_some_and(|slot| slot.name == name)
                 && reached.is_some()
                 && reached >= self.saved_lsn()
         });
-        successor.map(|mark| &mark.pipeline)
+        successor.map(|trace| &trace.pipeline)
     }
 
     async fn reason_events_may_be_unpublished(
@@ -384,18 +384,18 @@ impl LeftoverRemovalPlanner<'_> {
         &self,
         name: &str,
         other_user: Option<String>,
-        doubt: Option<&str>,
+        risk: Option<&str>,
     ) -> Leftover<Box<dyn DatabaseRemovalStep>> {
         let statement = format!("SELECT pg_drop_replication_slot('{name}');");
-        let removal = match (other_user, doubt) {
+        let removal = match (other_user, risk) {
             (Some(user), _) => Err(ReasonToKeep::still_needed(user)),
-            (None, Some(doubt)) => Err(ReasonToKeep::needs_manual_removal(doubt, statement)),
+            (None, Some(risk)) => Err(ReasonToKeep::needs_manual_removal(risk, statement)),
             (None, None) => Ok(self.build_removal_step(DatabaseChange::Statement(statement))),
         };
         Leftover::new(LeftoverKind::Slot, format!("slot `{name}`"), removal)
     }
 
-    /// The file's publication, and the pipeline's mark on each publication that stays.
+    /// The file's publication, and the pipeline's trace on each publication that stays.
     async fn plan_publication_removals(
         &self,
         slot_stays: Option<&ReasonToKeep>,
@@ -417,12 +417,12 @@ impl LeftoverRemovalPlanner<'_> {
                     removal,
                 ));
             }
-            let has_mark = comment
+            let has_trace = comment
                 .lines()
                 .filter_map(SlotReader::parse)
                 .any(|reader| self.is_this_pipeline(&reader));
-            // The mark protects a slot for as long as that slot exists.
-            if has_mark && stays && slot_stays.is_none() {
+            // The trace protects a slot for as long as that slot exists.
+            if has_trace && stays && slot_stays.is_none() {
                 let removal = if may_change {
                     Ok(self.build_removal_step(DatabaseChange::ForgetReader {
                         publication: name.to_owned(),
@@ -461,7 +461,7 @@ impl LeftoverRemovalPlanner<'_> {
             return Ok(Err(ReasonToKeep::still_needed(format!("pipeline `{user}` uses it"))));
         }
         let statement = format!("DROP PUBLICATION {};", quote_identifier(name));
-        let doubt = match slot_stays {
+        let risk = match slot_stays {
             Some(kept) if kept.statement.is_none() => {
                 return Ok(Err(ReasonToKeep::still_needed("the slot's reader may use it")));
             }
@@ -473,10 +473,10 @@ impl LeftoverRemovalPlanner<'_> {
                 None => return Ok(Ok(self.build_removal_step(DatabaseChange::Statement(statement)))),
             },
         };
-        Ok(Err(ReasonToKeep::needs_manual_removal(doubt, statement)))
+        Ok(Err(ReasonToKeep::needs_manual_removal(risk, statement)))
     }
 
-    /// The server does not record which publication a slot is read with. Only tailpost's marks tell that.
+    /// The server does not record which publication a slot is read with. Only tailpost's traces tell that.
     async fn query_slot_with_unknown_reader(&self) -> Result<Option<String>, PostgresError> {
         const ACTION: &str = "list the replication slots";
         let sql = "SELECT ARRAY(SELECT slot_name::text FROM pg_replication_slots WHERE database = current_database() \

@@ -133,7 +133,7 @@ impl SlotReader {
         let options = WalStreamOptions {
             slot: self.config.slot.clone(),
             publication: self.config.publication.clone(),
-            stall_timeout: log.batches.patience(self.options.stall_timeout),
+            stall_timeout: log.batches.room_timeout(self.options.stall_timeout),
             progress_timeout: self.options.progress_timeout,
             until: (self.options.once && !is_diverted).then_some(log_end),
             report: self.report.clone(),

@@ -25,7 +25,7 @@ pub use channel::{CheckpointRequest, CheckpointResponder, LogChannel, StartPosit
 pub use contract::LogEnd;
 pub use error::{DatabaseError, Fault, OwnershipError, RecoveryAction, SourceError, TableError};
 pub use options::{RecoveryOverride, SourceOptions, checkpoint_to_source_position};
-pub use ownership::{GivenFlag, PipelineIdentity, PositionOrMarks};
+pub use ownership::{GivenFlag, PipelineIdentity, PositionOrTraces};
 pub use replay::time_range::TimeRange;
 pub use sql_dialect::SqlDialect;
 pub use table_coverage::TableCoverageReport;

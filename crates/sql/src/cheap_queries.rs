@@ -30,7 +30,7 @@ impl dyn SqlConnection {
         let select = table.select_sql(&Vec::from_iter(0..table.columns.len()), &[]);
         let query = |condition: Option<String>, order: &str| {
             let condition = join_with_and([table.published.clone(), wanted.condition.map(str::to_owned), condition]);
-            format!("{select} WHERE {condition} {order} LIMIT {}", wanted.most)
+            format!("{select} WHERE {condition} {order} LIMIT {}", wanted.max)
         };
         let is_small = self.count_rows_up_to(table, "TRUE", MAX_SORTED).await? < MAX_SORTED;
         let mut queries = Vec::new();

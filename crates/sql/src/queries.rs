@@ -84,14 +84,14 @@ impl dyn SqlConnection {
             .map_err(|_| table.unexpected_result_error("one number for each condition"))?)
     }
 
-    /// Like `count_rows`, but stops at `most`.
+    /// Like `count_rows`, but stops at `max`.
     pub(crate) async fn count_rows_up_to(
         &mut self,
         table: &TableDescription,
         condition: &str,
-        most: u64,
+        max: u64,
     ) -> Result<u64, SourceError> {
-        let rows = format!("SELECT 1 FROM {} WHERE {condition} LIMIT {most}", table.quoted);
+        let rows = format!("SELECT 1 FROM {} WHERE {condition} LIMIT {max}", table.quoted);
         self.query_number(table, &format!("SELECT count(*) FROM ({rows}) counted"))
             .await
     }

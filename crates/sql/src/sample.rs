@@ -84,7 +84,7 @@ impl<'a> SqlRowSampler<'a> {
         }
         Ok(SampledRows {
             count,
-            is_complete: count < wanted.most && bytes < wanted.max_bytes,
+            is_complete: count < wanted.max && bytes < wanted.max_bytes,
             choice,
             events,
             future_columns,

@@ -55,11 +55,9 @@ pub fn time_range_condition(range: &TimeRange, value: &str, kind: ColumnKind, fo
         .map_or(TimeUnit::GUESSED.to_vec(), |unit| vec![(unit, 0..i64::MAX)]);
     let ranges = units.into_iter().map(|(unit, counts)| {
         let nanos = unit.nanos();
-        let least = i128::from(counts.start);
+        let min = i128::from(counts.start);
         let past = i128::from(counts.end);
-        let since = range
-            .since
-            .map_or(least, |since| least.max(since.as_nanosecond() / nanos));
+        let since = range.since.map_or(min, |since| min.max(since.as_nanosecond() / nanos));
         let until = past.min((range.until.as_nanosecond() + nanos - 1) / nanos);
         format!("{value} >= {since} AND {value} < {until}")
     });

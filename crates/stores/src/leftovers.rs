@@ -12,9 +12,9 @@ use super::checkpoints::kafka::{KafkaStore, WrittenBy};
 use super::checkpoints::location::{CheckpointLocation, kafka_store};
 use super::checkpoints::{CheckpointError, CheckpointOwner, Document};
 use super::delivered::storage::NoteStorage;
-use super::marks::folder::try_read_checkpoint;
 use super::shared::SharedStoreClient;
 use super::state_files::{StateFileKind, pipeline_of_settled_file};
+use super::traces::folder::try_read_checkpoint;
 
 pub enum StoreRemoval {
     File(PathBuf),

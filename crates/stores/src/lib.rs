@@ -9,7 +9,7 @@ pub mod delivered;
 pub mod disk;
 pub mod leftovers;
 pub mod line_end;
-pub mod marks;
 pub mod sequences;
 pub mod shared;
 pub mod state_files;
+pub mod traces;

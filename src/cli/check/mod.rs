@@ -22,8 +22,8 @@ use tailpost_observe::logs;
 use tailpost_observe::logs::LogFormat;
 use tailpost_processors::ProcessorChain;
 use tailpost_source::contract::FirstStart;
-use tailpost_source::{PipelineIdentity, PositionOrMarks};
-use tailpost_stores::marks::EarlierRunSearch;
+use tailpost_source::{PipelineIdentity, PositionOrTraces};
+use tailpost_stores::traces::EarlierRunSearch;
 use tailpost_stores::{audit, checkpoints, dead_letters, delivered, sequences, shared};
 use tokio::time::timeout;
 
@@ -68,20 +68,20 @@ pub(super) fn run(arguments: &CheckArguments) -> ExitCode {
     let neighbours: Arc<[String]> = loaded.iter().map(|file| file.pipeline.name.clone()).collect();
     for file in &loaded {
         report.print_line(&format!("{} ({})", file.pipeline.name, file.path.display()));
-        let marks = EarlierRunSearch {
+        let traces = EarlierRunSearch {
             pipeline: file.pipeline.clone(),
             state_dir: arguments.pipelines.state_dir().to_owned(),
             neighbours: Arc::clone(&neighbours),
         };
-        let identity = PipelineIdentity::for_check(marks, file.path.clone());
+        let identity = PipelineIdentity::for_check(traces, file.path.clone());
         let (mut findings, examples) = runtime.block_on(collect_findings(
             &file.pipeline,
             &identity,
             arguments.pipelines.state_dir(),
         ));
         findings.extend(group_options::warnings_about_local_state(&file.pipeline).filter(|_| place.is_some()));
-        let slips = file.notes.iter().filter(|note| note.is_slip);
-        findings.extend(slips.map(|slip| Finding::warning("file", format!("{}: {}", slip.path, slip.message))));
+        let lints = file.notes.iter().filter(|note| note.is_lint);
+        findings.extend(lints.map(|lint| Finding::warning("file", format!("{}: {}", lint.path, lint.message))));
         if file.has_line(DRAFT_LINE) {
             let text = "`tailpost init` wrote this file before it could read the rows, so the file can miss waiting rows or \
                         choose wrong columns. Remedy: run the SQL of `init`, and then `init` again";
@@ -109,15 +109,15 @@ async fn read_checkpoint_or_earlier_run_signs(
     pipeline: &config::Pipeline,
     identity: &PipelineIdentity,
     state_dir: &Path,
-) -> (Option<PositionOrMarks>, Vec<Finding>) {
+) -> (Option<PositionOrTraces>, Vec<Finding>) {
     const SUBJECT: &str = "checkpoint";
     let unread = |reason| Finding::warning(SUBJECT, format!("not compared with the database: {reason}"));
     let finding = match timeout(CHECKPOINT_TIMEOUT, checkpoints::peek_checkpoint(pipeline, state_dir)).await {
         Ok(Ok(document)) => {
             let beginning = identity
-                .position_or_earlier_run_marks(document.map(|document| document.position))
+                .position_or_earlier_run_traces(document.map(|document| document.position))
                 .await;
-            let unread = beginning.marks.unread.iter();
+            let unread = beginning.traces.unread.iter();
             let unread = unread
                 .map(|place| format!("none, and a place that could show an earlier start cannot be read: {place}"));
             let findings = unread.map(|text| Finding::warning(SUBJECT, text)).collect();
@@ -142,10 +142,10 @@ async fn collect_findings(
     let is_first_start = beginning.map(|beginning| beginning.from.is_none());
     let saved = beginning.and_then(|beginning| beginning.from.as_ref());
     let halts = is_first_start == Some(true) && pipeline.errors.invalid == config::ErrorPolicy::Halt;
-    let judge = |flaw: &UnreadableReason, selection| {
+    let judge = |reason: &UnreadableReason, selection| {
         if pipeline
             .single_sink_pipelines()
-            .any(|pipeline| ProcessorChain::new(&pipeline).is_event_invalidated_by(flaw, selection))
+            .any(|pipeline| ProcessorChain::new(&pipeline).is_event_invalidated_by(reason, selection))
         {
             if halts {
                 FindingLevel::Bad
@@ -163,19 +163,19 @@ async fn collect_findings(
     let has_failed = findings.iter().any(|finding| finding.verdict == FindingLevel::Bad);
     let mismatch = pipeline.source.describe_outbox_processor_mismatch(&pipeline.processors);
     findings.extend(mismatch.map(|text| Finding::bad("processors", text)));
-    let trial = Box::pin(SampleRowDryRun::run(pipeline, has_failed)).await;
-    findings.extend(trial.findings);
+    let dry_run = Box::pin(SampleRowDryRun::run(pipeline, has_failed)).await;
+    findings.extend(dry_run.findings);
     sources::check_rows(pipeline, beginning, &mut findings).await;
     sources::insert_db_user_into_advice(&pipeline.source, &mut findings).await;
     findings.extend(delivered::check_delivered_row_store(pipeline).await);
     if is_first_start == Some(true) && !has_failed && pipeline.source.has_start_position() {
         findings.extend(Box::pin(present_records::count_events_of_first_start(pipeline)).await);
     }
-    let of_sinks = tailpost_factories::sinks::check_sink_setup(pipeline, &trial.records).await;
+    let of_sinks = tailpost_factories::sinks::check_sink_setup(pipeline, &dry_run.records).await;
     let has_sink_failed = of_sinks.iter().any(|finding| finding.verdict == FindingLevel::Bad);
     findings.extend(of_sinks);
     if !has_sink_failed {
-        findings.extend(Box::pin(present_records::compare_with_topics(pipeline, &trial.records, saved)).await);
+        findings.extend(Box::pin(present_records::compare_with_topics(pipeline, &dry_run.records, saved)).await);
     }
     findings.extend(Box::pin(schemas::check_registries_and_subjects(pipeline)).await);
     findings.extend(checkpoints::check_checkpoint_store(pipeline, state_dir));
@@ -184,5 +184,5 @@ async fn collect_findings(
     findings.extend(dead_letters::check_dead_letter_store(pipeline, state_dir));
     findings.extend(shared::check_shared_stores(pipeline).await);
     findings.extend(audit::check_audit_files(pipeline, state_dir));
-    (findings, trial.examples)
+    (findings, dry_run.examples)
 }

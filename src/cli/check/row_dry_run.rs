@@ -25,7 +25,7 @@ const SUBJECT: &str = "rows";
 /// A wildcard can select thousands of tables.
 const MAX_TABLES: usize = 20;
 const TRIED_ROWS: WantedRows<'_> = WantedRows {
-    most: 10,
+    max: 10,
     max_bytes: usize::MAX,
     condition: None,
 };
@@ -62,20 +62,20 @@ impl SampleRowDryRun {
     /// With `has_database_failed`, an earlier finding already explains a connection that fails.
     pub(super) async fn run(pipeline: &Pipeline, has_database_failed: bool) -> Self {
         let source = &pipeline.source;
-        let mut trial = Self::default();
+        let mut dry_run = Self::default();
         if !source.selects_non_outbox_tables() && !source.selects_outbox_tables() {
             let text = "none to try, because messages are only in the log";
-            trial.findings.push(Finding::good(SUBJECT, text));
-            return trial;
+            dry_run.findings.push(Finding::good(SUBJECT, text));
+            return dry_run;
         }
         match sources::open_row_sampler(source).await {
-            Ok(sampler) => trial.check_sampled_tables(pipeline, sampler).await,
+            Ok(sampler) => dry_run.check_sampled_tables(pipeline, sampler).await,
             Err(_) if has_database_failed => {}
-            Err(error) => trial
+            Err(error) => dry_run
                 .findings
                 .push(Finding::warning(SUBJECT, format!("not tried: {}", error_chain(&error)))),
         }
-        trial
+        dry_run
     }
 
     async fn check_sampled_tables(&mut self, pipeline: &Pipeline, mut sampler: Box<dyn RowSampler + '_>) {
@@ -265,13 +265,13 @@ impl ProcessedRows {
             .iter()
             .find(|error| error.policy(&pipeline.errors) == ErrorPolicy::Halt);
         if let Some(error) = halting.or(self.errors.first()) {
-            let fate = match error.policy(&pipeline.errors) {
+            let outcome = match error.policy(&pipeline.errors) {
                 ErrorPolicy::Halt => "halts the pipeline",
                 ErrorPolicy::DeadLetter => "becomes a dead letter",
                 ErrorPolicy::Skip => "is skipped",
             };
             let text = format!(
-                "{tried}, {} refused; such an event {fate}: {}",
+                "{tried}, {} refused; such an event {outcome}: {}",
                 self.errors.len(),
                 error.problem
             );
@@ -286,7 +286,7 @@ impl ProcessedRows {
                 .unencoded_value()
                 .is_some_and(|value| looks_like_large_object_oid(value))
         };
-        let doubt = match &self.records[..] {
+        let risk = match &self.records[..] {
             [] => "a filter or the layout leaves all of them out",
             records if records.iter().all(is_number) => {
                 "each value is only a number, as if it named a large object. Remedy: if Hibernate writes the payload, \
@@ -294,7 +294,7 @@ impl ProcessedRows {
             }
             _ => return Finding::good(subject, tried),
         };
-        Finding::warning(subject, format!("{tried}: {doubt}"))
+        Finding::warning(subject, format!("{tried}: {risk}"))
     }
 }
 
@@ -336,8 +336,8 @@ fn looks_like_large_object_oid(value: &[u8]) -> bool {
 fn check_non_outbox_table_config(pipeline: &Pipeline, sample: &TableSample, subject: &str) -> Vec<Finding> {
     let table = &sample.table;
     let names = table.columns.iter().map(|column| column.name.as_str());
-    let slips = pipeline.source.outbox_fields().describe_slips_with_columns(names);
-    let mut findings = Vec::from_iter(slips.into_iter().map(|slip| Finding::warning(subject, slip)));
+    let lints = pipeline.source.outbox_fields().describe_lints_with_columns(names);
+    let mut findings = Vec::from_iter(lints.into_iter().map(|lint| Finding::warning(subject, lint)));
     let mut taken = pipeline
         .processors
         .iter()

@@ -28,7 +28,7 @@ impl CountedOutbox {
             table: table.to_owned(),
             sink: pipeline.sink.id().to_owned(),
             first_topic: first.topic,
-            first_id: first.about.map(|about| about.event_id),
+            first_id: first.metadata.map(|metadata| metadata.event_id),
             sampled_topics: records.iter().map(|record| Arc::clone(&record.topic)).collect(),
         }
     }

@@ -45,7 +45,7 @@ impl DemoPrinter {
     }
 
     /// Prints one number of the demo's final count. `good` selects green or red; `None` leaves the number uncoloured.
-    pub(super) fn print_count(&self, name: &str, number: u64, good: Option<bool>, note: &str) -> io::Result<()> {
+    pub(super) fn fingerprint_count(&self, name: &str, number: u64, good: Option<bool>, note: &str) -> io::Result<()> {
         let text = format!("{:>8}", format_thousands(number));
         let text = match good {
             Some(true) => self.apply_style("1;32", &text),

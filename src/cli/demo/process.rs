@@ -141,13 +141,13 @@ impl Drop for ChildProcess {
             return; // Another process may have the same pid by now.
         }
         let started = Instant::now();
-        let patience = match self.farewell {
+        let timeout = match self.farewell {
             StopMethod::Kill => Duration::ZERO,
             StopMethod::Wait => EXIT_TIMEOUT,
             StopMethod::Signal(name) => self.send_signal(name).map_or(Duration::ZERO, |()| EXIT_TIMEOUT),
         };
         while let Ok(None) = self.child.try_wait() {
-            if started.elapsed() >= patience {
+            if started.elapsed() >= timeout {
                 let _ = self.child.kill();
                 let _ = self.child.wait();
                 return;

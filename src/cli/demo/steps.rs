@@ -291,16 +291,16 @@ impl DemoResources {
 fn print_delivery_totals(printer: &DemoPrinter, count: &DeliveryCounter) -> Result<(), DemoError> {
     let verdict = count.totals();
     printer.print_heading("Message counts")?;
-    printer.print_count("committed", MESSAGES, None, "")?;
-    printer.print_count("arrived", verdict.arrived, None, "")?;
-    printer.print_count("lost", verdict.lost, Some(verdict.lost == 0), "")?;
-    printer.print_count(
+    printer.fingerprint_count("committed", MESSAGES, None, "")?;
+    printer.fingerprint_count("arrived", verdict.arrived, None, "")?;
+    printer.fingerprint_count("lost", verdict.lost, Some(verdict.lost == 0), "")?;
+    printer.fingerprint_count(
         "out of order",
         verdict.out_of_order,
         Some(verdict.out_of_order == 0),
         "per key",
     )?;
-    printer.print_count("doubled", verdict.doubled, None, "")?;
+    printer.fingerprint_count("doubled", verdict.doubled, None, "")?;
     printer.print_blank_line()?;
     printer.print_text(
         "\"doubled\" counts duplicates. Delivery is at least once: the checkpoint is saved once a second,",

@@ -18,17 +18,17 @@ pub(super) struct ReplayEncoder {
     step: Option<EncodingStep>,
     lookups: SchemaFetcher,
     status: Arc<PipelineStatus>,
-    patience: Duration,
+    time_limit: Duration,
 }
 
 impl ReplayEncoder {
-    /// `patience` is the time limit for each answer of the registry.
-    pub(super) fn new(pipeline: &Pipeline, patience: Duration) -> Self {
+    /// `time_limit` is the time limit for each answer of the registry.
+    pub(super) fn new(pipeline: &Pipeline, time_limit: Duration) -> Self {
         Self {
             step: EncodingStep::new(&pipeline.sink),
             lookups: SchemaFetcher::without_refresher(),
             status: tailpost_relay::supervisor::new_pipeline_status(pipeline),
-            patience,
+            time_limit,
         }
     }
 
@@ -41,7 +41,7 @@ impl ReplayEncoder {
     ) -> Result<RebuildOutcome, String> {
         // Every event was committed before this command began, so each of its answers is new enough.
         let fetch = async |request: &SchemaRequest| {
-            fetch_schema(request, 0, &mut self.lookups, &self.status, self.patience).await
+            fetch_schema(request, 0, &mut self.lookups, &self.status, self.time_limit).await
         };
         if let Some(step) = &mut self.step
             && let Err(problem) = encode_to_end(step, &mut record, original_topic, fetch).await?

@@ -67,9 +67,9 @@ pub(super) enum DlqError {
     #[error(
         "the target did not answer within {} s (--timeout) for dead letter {id}, but may have received it; the \
          remaining dead letters were not sent",
-        patience.as_secs()
+        time_limit.as_secs()
     )]
-    NoAnswer { id: DeadLetterId, patience: Duration },
+    NoAnswer { id: DeadLetterId, time_limit: Duration },
     #[error("cannot fetch the schema for dead letter {id}: {why}")]
     Schema { id: DeadLetterId, why: String },
     #[error("cannot replay dead letter {id}")]

@@ -25,7 +25,7 @@ pub(super) struct RebuildOptions<'a> {
     pub(super) as_is: bool,
     pub(super) is_masked: Option<bool>,
     /// How long a schema registry is waited for.
-    pub(super) patience: Duration,
+    pub(super) time_limit: Duration,
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -85,7 +85,7 @@ pub(super) async fn rebuild_record(
     let status = tailpost_relay::supervisor::new_pipeline_status(&pipeline);
     let committed_us = event.commit_time_us;
     let fetch = async |request: &SchemaRequest| {
-        fetch_schema(request, committed_us, &mut lookups, &status, options.patience).await
+        fetch_schema(request, committed_us, &mut lookups, &status, options.time_limit).await
     };
     Ok(match process_to_end(&mut chain, event, fetch).await? {
         ProcessedEvent::Record(mut record) => {
@@ -119,19 +119,19 @@ fn reuse_stored_record(letter: &StoredDeadLetter, to: Option<&str>) -> RebuildOu
     }
 }
 
-/// Like [`SchemaFetcher::wait_for_answer`], but gives up after `patience`.
+/// Like [`SchemaFetcher::wait_for_answer`], but gives up after `time_limit`.
 pub(super) async fn fetch_schema(
     request: &SchemaRequest,
     committed_us: i64,
     lookups: &mut SchemaFetcher,
     status: &PipelineStatus,
-    patience: Duration,
+    time_limit: Duration,
 ) -> Result<RegistryAnswer, String> {
-    let answer = tokio::time::timeout(patience, lookups.wait_for_answer(Some(request), committed_us, status)).await;
+    let answer = tokio::time::timeout(time_limit, lookups.wait_for_answer(Some(request), committed_us, status)).await;
     let answer = answer.map_err(|_| {
         format!(
             "the schema registry gave no answer within {} s (--timeout)",
-            patience.as_secs()
+            time_limit.as_secs()
         )
     })?;
     answer.map_err(|error| error_chain(&error))

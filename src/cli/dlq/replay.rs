@@ -15,7 +15,7 @@ use tailpost_cleanup::{ReplayedRowsFile, ReplayedSink};
 use tailpost_config::syntax::quantity::{DURATION, parse_duration};
 use tailpost_config::{DispatchOutputConfig, Pipeline, SchemaRegistration, SinkConfig};
 use tailpost_core::dead_letter::dead_letter_headers;
-use tailpost_core::receipt::{RowDigest, SchemaStamps};
+use tailpost_core::receipt::{RowDigest, SchemaRefs};
 use tailpost_core::record::{Header, OrderingKey, REPLAYED_AT, Record};
 use tailpost_core::status::trace::span::ParentSpan;
 use tailpost_core::time::calendar::format_rfc3339_millis;
@@ -182,7 +182,7 @@ pub(super) async fn run(
         if let Some(bar) = &replayer.bar {
             bar.redraw(done, Some(done as f64 / letters.len() as f64));
         }
-        let out_of_patience = async {
+        let is_timed_out = async {
             stop.cancelled().await;
             tokio::time::sleep(STOP_TIMEOUT).await;
         };
@@ -195,7 +195,7 @@ pub(super) async fn run(
         };
         result = tokio::select! {
             result = Box::pin(replay) => result,
-            () = out_of_patience => Err(DlqError::Stopped),
+            () = is_timed_out => Err(DlqError::Stopped),
         };
         if let Err(error) = &result {
             replayer.counts.failed += usize::from(!matches!(error, DlqError::Unmarked { .. }));
@@ -338,7 +338,7 @@ impl<'a, 'p> DeadLetterReplayer<'a, 'p> {
             to: arguments.to.as_deref(),
             as_is: arguments.as_is,
             is_masked: arguments.masked.map(|masked| masked == YesNo::Yes),
-            patience: arguments.timeout,
+            time_limit: arguments.timeout,
         };
         let SinkForReplay { pipeline, encoder, .. } = &mut self.sinks[sink];
         let remade = match rebuild_record(letter, pipeline, options).await {
@@ -392,10 +392,10 @@ impl<'a, 'p> DeadLetterReplayer<'a, 'p> {
         }
         let now = SystemTime::now();
         // The stored record has no ordering key, and a FIFO queue needs one for the message's group.
-        if let (Some(key), Some(about)) = (record.unencoded_key().cloned(), &mut record.about)
-            && about.ordering == OrderingKey::Unordered
+        if let (Some(key), Some(metadata)) = (record.unencoded_key().cloned(), &mut record.metadata)
+            && metadata.ordering == OrderingKey::Unordered
         {
-            about.ordering = OrderingKey::Key(key);
+            metadata.ordering = OrderingKey::Key(key);
         }
         add_replay_headers(&mut record, letter, &self.arguments.set_header, now);
         self.group.push(PreparedLetter {
@@ -457,7 +457,7 @@ impl<'a, 'p> DeadLetterReplayer<'a, 'p> {
             now,
         } = prepared;
         let sender = &mut self.sinks[sink].sender;
-        let patience = sender.delivery_timeout();
+        let time_limit = sender.delivery_timeout();
         let repeats = sender.dropped_duplicate_count();
         let delivery = match delivery {
             Some(in_group) => in_group,
@@ -473,7 +473,7 @@ impl<'a, 'p> DeadLetterReplayer<'a, 'p> {
                  the target's deduplication window".to_owned()),
             ReplayDelivery::Acked => None,
             ReplayDelivery::Refused(error) => Some(error.text),
-            ReplayDelivery::NoAnswer => return Err(DlqError::NoAnswer { id, patience }),
+            ReplayDelivery::NoAnswer => return Err(DlqError::NoAnswer { id, time_limit }),
         };
         let marked = store_replay_outcome(self.stored, sender, id, now, why.as_deref(), mark).await;
         if let Some(dispatches) = &mut self.dispatches
@@ -503,10 +503,10 @@ impl<'a, 'p> DeadLetterReplayer<'a, 'p> {
         let Some((row, sink)) = row.zip(ReplayedSink::leading(pipeline)) else {
             return;
         };
-        let mut stamps = SchemaStamps::default();
-        stamps.add_schemas_of(record);
+        let mut schema_refs = SchemaRefs::default();
+        schema_refs.add_schemas_of(record);
         let file = ReplayedRowsFile::new(self.arguments.target.chosen.state_dir(), pipeline);
-        if let Err(error) = file.add_rows(&sink, [RowDigest(row.to_owned())], [stamps.0.as_slice()]) {
+        if let Err(error) = file.add_rows(&sink, [RowDigest(row.to_owned())], [schema_refs.0.as_slice()]) {
             complain!("warning: {}", tailpost_core::report::error_text::error_chain(&error));
         }
     }
@@ -607,8 +607,8 @@ fn add_replay_headers(record: &mut Record, letter: &StoredDeadLetter, set: &[(St
 /// The dispatch record of a replayed dead letter. It counts as a repeat of the delivery that failed.
 fn replay_audit_entry(letter: &StoredDeadLetter, record: &Record, why: Option<String>) -> AuditEntry {
     AuditEntry {
-        about: record
-            .about
+        metadata: record
+            .metadata
             .as_deref()
             .cloned()
             .unwrap_or_else(|| letter.event_identity()),
@@ -649,7 +649,7 @@ async fn store_replay_outcome(
     why: Option<&str>,
     in_group: Option<ReplayDelivery>,
 ) -> Result<(), DlqError> {
-    let patience = sender.delivery_timeout();
+    let time_limit = sender.delivery_timeout();
     let outcome = match why {
         None => PUBLISHED.to_owned(),
         Some(why) => format!("failed: {why}"),
@@ -671,7 +671,7 @@ async fn store_replay_outcome(
         Ok(ReplayDelivery::Refused(error)) => Err(unmarked(error.text)),
         Ok(ReplayDelivery::NoAnswer) => Err(unmarked(format!(
             "Kafka did not answer within {} s",
-            patience.as_secs()
+            time_limit.as_secs()
         ))),
         Err(error) => Err(unmarked(tailpost_core::report::error_text::error_chain(&error))),
     }
@@ -695,7 +695,7 @@ pub(super) mod tests {
             value: Some(Bytes::from_static(b"1")),
             headers: headers.iter().map(header).collect(),
             timestamp_ms: 5,
-            about: None,
+            metadata: None,
             encoded_from: None,
         })
     }

@@ -34,7 +34,7 @@ pub(super) enum ReplayDelivery {
 pub(super) struct ReplaySender {
     parts: SinkFactory,
     status: Arc<PipelineStatus>,
-    patience: Duration,
+    time_limit: Duration,
     session: Option<SinkSession>,
 }
 
@@ -45,18 +45,18 @@ struct SinkSession {
 }
 
 impl ReplaySender {
-    /// `patience` is the time limit for delivering one record.
-    pub(super) fn new(pipeline: &Pipeline, patience: Duration) -> Self {
+    /// `time_limit` is the time limit for delivering one record.
+    pub(super) fn new(pipeline: &Pipeline, time_limit: Duration) -> Self {
         Self {
             parts: SinkFactory::for_replay(pipeline),
             status: tailpost_relay::supervisor::new_pipeline_status(pipeline),
-            patience,
+            time_limit,
             session: None,
         }
     }
 
     pub(super) fn delivery_timeout(&self) -> Duration {
-        self.patience
+        self.time_limit
     }
 
     /// The number of records so far that the target acknowledged, but dropped as repeats.
@@ -100,7 +100,7 @@ impl ReplaySender {
             Some(session) => session,
             None => SinkSession::new(&self.parts, &self.status)?,
         };
-        let ended = Box::pin(session.deliver(records, outcomes, self.patience)).await;
+        let ended = Box::pin(session.deliver(records, outcomes, self.time_limit)).await;
         if ended.is_ok()
             && outcomes
                 .iter()
@@ -145,7 +145,7 @@ impl SinkSession {
         &mut self,
         records: &[&Record],
         outcomes: &mut [Option<ReplayDelivery>],
-        patience: Duration,
+        time_limit: Duration,
     ) -> Result<(), SinkError> {
         let mut open = OpenOutcomes::new();
         let mut ended = Ok(());
@@ -153,7 +153,7 @@ impl SinkSession {
         for (&record, outcome) in records.iter().zip(outcomes) {
             begun = Instant::now();
             let seq = self.window.next_seq();
-            let Ok(sent) = timeout(patience, self.send(record.clone())).await else {
+            let Ok(sent) = timeout(time_limit, self.send(record.clone())).await else {
                 break;
             };
             match sent.map_err(refusal_or_sink_error) {
@@ -167,7 +167,7 @@ impl SinkSession {
         }
         self.sink.flush();
         if ended.is_ok() {
-            let rest = patience.saturating_sub(begun.elapsed());
+            let rest = time_limit.saturating_sub(begun.elapsed());
             ended = timeout(rest, self.wait_for_outcomes(&mut open)).await.unwrap_or(Ok(()));
         }
         if ended.is_err() {

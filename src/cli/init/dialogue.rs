@@ -1,4 +1,4 @@
-//! Asks questions on a terminal, and collects the notes and doubts for the user.
+//! Asks questions on a terminal, and collects the notes and warnings for the user.
 
 use std::io::{self, BufRead, IsTerminal};
 
@@ -14,7 +14,7 @@ pub(super) struct UserDialogue {
     pub(super) answers: Option<Box<dyn BufRead>>,
     pub(super) notes: Vec<String>,
     /// The points in which the file may be wrong. They also go into the file.
-    pub(super) doubts: Vec<String>,
+    pub(super) warnings: Vec<String>,
     /// A question without whose answer no file may be written.
     pub(super) unanswered: Option<InitError>,
 }
@@ -33,16 +33,22 @@ impl UserDialogue {
     }
 
     pub(super) fn add_warning(&mut self, text: impl AsRef<str>) {
-        self.doubts.push(blank_out_control_chars(text.as_ref()));
+        self.warnings.push(blank_out_control_chars(text.as_ref()));
     }
 
     pub(super) fn add_remarks(&mut self, remarks: Remarks) {
         remarks.notes.into_iter().for_each(|note| self.add_note(note));
-        remarks.doubts.into_iter().for_each(|doubt| self.add_warning(doubt));
+        remarks
+            .warnings
+            .into_iter()
+            .for_each(|warning| self.add_warning(warning));
     }
 
     pub(super) fn warnings_as_yaml_comments(&self) -> String {
-        self.doubts.iter().map(|doubt| format!("# Unsure: {doubt}\n")).collect()
+        self.warnings
+            .iter()
+            .map(|warning| format!("# Unsure: {warning}\n"))
+            .collect()
     }
 
     /// Lets the user choose one of `flags`, and returns its index. So each answer can also be given on the command line.

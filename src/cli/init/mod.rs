@@ -185,7 +185,7 @@ async fn generate_pipeline_file_and_sql(arguments: &InitArguments) -> Result<Exi
         .as_ref()
         .is_some_and(|evidence| !evidence.sample.pairs.is_empty())
     {
-        // The comparison with the records answers the questions and doubts of the guess.
+        // The comparison with the records answers the questions and warnings of the guess.
         dialogue.notes.append(&mut guesses.notes);
     } else {
         draft.processor = processor::plan_processor(&outbox, arguments, &draft.target, &outbox_name, &mut dialogue)?;

@@ -22,7 +22,10 @@ const RUN_AGAIN: &str = "Run the SQL, and then this command again.";
 
 pub(super) fn print_notes_and_warnings(dialogue: &UserDialogue) {
     dialogue.notes.iter().for_each(|note| complain!("{note}"));
-    dialogue.doubts.iter().for_each(|doubt| complain!("Unsure: {doubt}"));
+    dialogue
+        .warnings
+        .iter()
+        .for_each(|warning| complain!("Unsure: {warning}"));
 }
 
 /// Prints the SQL only if no `file` has it.
@@ -145,6 +148,6 @@ pub(super) fn json_report(
         "steps": if needs_second_run(draft, setup) { vec![RUN_AGAIN.to_owned()] } else { next_steps(draft) },
         "variables": Vec::from_iter(draft.secret_variables().map(|variable| &variable.name)),
         "notes": dialogue.notes,
-        "unsure": dialogue.doubts,
+        "unsure": dialogue.warnings,
     })
 }

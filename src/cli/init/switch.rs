@@ -99,8 +99,8 @@ impl PollerSwitch {
             if let Some(condition) = &switch.backfill {
                 let selected = database.count_row_groups(table, status, None, condition).await?;
                 dialogue.notes.extend(describe_counts(&selected));
-                if let Some(doubt) = search.doubt_given_condition(condition).await {
-                    dialogue.add_note(format!("The file has your --backfill, although {doubt}."));
+                if let Some(warning) = search.warn_of_given_condition(condition).await {
+                    dialogue.add_note(format!("The file has your --backfill, although {warning}."));
                 }
             }
             return Ok(switch);

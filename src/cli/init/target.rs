@@ -49,7 +49,7 @@ pub(super) struct SinkTarget {
     /// Whether a poller's records show that the topics exist.
     pub(super) has_topics: bool,
     pub(super) exchange: Option<String>,
-    pub(super) doubt: Option<&'static str>,
+    pub(super) warning: Option<&'static str>,
 }
 
 impl SinkTarget {
@@ -97,7 +97,7 @@ impl SinkTarget {
             listed_topics: Vec::new(),
             has_topics: false,
             exchange: None,
-            doubt: None,
+            warning: None,
         }
     }
 
@@ -157,10 +157,11 @@ impl SinkTarget {
             let prefix = if kind == SinkType::Http { "env:" } else { "" };
             written = format!("${{{prefix}{}}}", variable.name);
             target.variables.push(variable);
-            target.doubt = is_template
+            target.warning = is_template
                 .then_some("The URL has a login, so it is in a variable, where its fields are not filled in.");
         } else if url.contains('?') || has_token {
-            target.doubt = Some("The URL has fields, so it is in this file. Replace any secret in it by ${env:NAME}.");
+            target.warning =
+                Some("The URL has fields, so it is in this file. Replace any secret in it by ${env:NAME}.");
         }
         target.config.set("url", YamlNode::text(written), "");
         target

@@ -133,7 +133,7 @@ fn init_maps_columns_in_many_naming_styles_without_a_warning() {
     ] {
         let mut dialogue = UserDialogue::default();
         assert_eq!(mapped(description, &mut dialogue), expected);
-        assert_eq!(dialogue.doubts, [""; 0], "{description}");
+        assert_eq!(dialogue.warnings, [""; 0], "{description}");
     }
 }
 
@@ -155,7 +155,7 @@ fn init_leaves_an_uncertain_column_unmapped_and_suggests_the_column_flag() {
             "payload=payload event_id=id"
         );
         assert!(
-            dialogue.doubts.concat().contains(&format!("--column {flag}")),
+            dialogue.warnings.concat().contains(&format!("--column {flag}")),
             "{columns}"
         );
     }
@@ -168,10 +168,10 @@ fn init_advises_no_flag_for_headers_that_would_make_dead_letters() {
         mapped("o id payload headers:json=[1]", &mut dialogue),
         "payload=payload event_id=id"
     );
-    let doubts = dialogue.doubts.concat();
+    let warnings = dialogue.warnings.concat();
     assert!(
-        doubts.contains("`headers` does not give") && !doubts.contains("--column"),
-        "{doubts}"
+        warnings.contains("`headers` does not give") && !warnings.contains("--column"),
+        "{warnings}"
     );
 }
 
@@ -187,7 +187,7 @@ fn init_maps_a_column_with_an_ambiguous_name_and_warns_of_the_guess() {
     ] {
         let mut dialogue = UserDialogue::default();
         assert!(mapped(&format!("o id payload {column}"), &mut dialogue).contains(choice));
-        assert!(dialogue.doubts.concat().contains(choice), "{column}");
+        assert!(dialogue.warnings.concat().contains(choice), "{column}");
     }
 }
 
@@ -250,7 +250,7 @@ fn init_picks_the_outbox_table_among_inbox_job_archive_and_chat_tables() {
         let tables: Vec<_> = tables.split(',').map(table).collect();
         let mut dialogue = UserDialogue::default();
         let found = match choose_outbox_table(&tables, None, None, &mut dialogue) {
-            Ok(TableChoice::Table(table)) => table.name.clone() + &"?".repeat(dialogue.doubts.len()),
+            Ok(TableChoice::Table(table)) => table.name.clone() + &"?".repeat(dialogue.warnings.len()),
             Ok(_) => "nothing".to_owned(),
             Err(error) => error.to_string().split_once("Remedy: ").unwrap().1.to_owned(),
         };
@@ -275,7 +275,7 @@ fn init_warns_of_illegal_topic_names_in_rows_and_writes_a_rule_without_a_default
             keys.to_text().contains(rule) && !keys.contains_key("default_topic"),
             "{column}"
         );
-        assert!(dialogue.doubts.concat().contains("no topic may have"), "{column}");
+        assert!(dialogue.warnings.concat().contains("no topic may have"), "{column}");
     }
 }
 
@@ -326,7 +326,7 @@ fn the_condition_for_the_waiting_rows_leaves_out_only_rows_that_are_known_to_be_
             .propose_waiting_rows(&groups, ConditionSyntax::Sql(&str::to_owned))
             .map_or_else(
                 || "nothing".to_owned(),
-                |waiting| waiting.condition + waiting.doubt.map_or("", |_| "?"),
+                |waiting| waiting.condition + waiting.warning.map_or("", |_| "?"),
             );
         assert_eq!(found, expected, "{columns}");
     }
@@ -349,9 +349,9 @@ fn init_decodes_base64_and_sends_a_binary_key_as_bytes() {
         let (table, mut dialogue) = (table(&format!("o id {columns}")), UserDialogue::default());
         let mapping = ColumnMapping::infer_from_table(&table, &[], &mut dialogue).unwrap();
         let StoredForms { payload, key, headers } = StoredForms::infer(&mapping, &mut dialogue);
-        let doubts = "?".repeat(dialogue.doubts.len());
+        let warnings = "?".repeat(dialogue.warnings.len());
         assert_eq!(
-            format!("{payload:?} {key:?} {headers:?}{doubts}"),
+            format!("{payload:?} {key:?} {headers:?}{warnings}"),
             expected,
             "{columns}"
         );

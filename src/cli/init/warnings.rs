@@ -24,7 +24,7 @@ const DELAYS: &str = "schedul availableat delay notbefore visibleat deliverat de
 /// Parts of the names of the columns that say how a poller must decode the payload.
 const ENCODINGS: &str = "compress encrypt encod base64 gzip";
 
-/// Adds the doubts about the target and the first start, and notes in the draft whether the pipeline has run.
+/// Adds the warnings about the target and the first start, and notes in the draft whether the pipeline has run.
 pub(super) fn add_target_and_start_warnings(
     draft: &mut PipelineFileDraft,
     setup: &ServerSetup,
@@ -32,8 +32,8 @@ pub(super) fn add_target_and_start_warnings(
 ) {
     const LATE_BACKFILL: &str = "--backfill sends nothing if this pipeline has run before. Then send the old rows with \
         `tailpost replay --from rows --before-start`.";
-    if let Some(doubt) = draft.target.doubt {
-        dialogue.add_warning(doubt);
+    if let Some(warning) = draft.target.warning {
+        dialogue.add_warning(warning);
     }
     let has_gap =
         |topic: &&String| topic.starts_with(['.', '-']) || topic.ends_with(['.', '-', '_']) || topic.contains("..");
@@ -95,7 +95,7 @@ pub(super) fn warn_of_pipelines_on_same_outbox(outbox_name: &str, name: &str, di
     }
 }
 
-/// Adds the doubts that a poller's records cannot remove. `unsent` are the columns that no part of a record comes from.
+/// Adds the warnings that a poller's records cannot remove. `unsent` are the columns that no part of a record comes from.
 pub(super) fn add_table_warnings(table: &FoundTable, unsent: &[&FoundColumn], dialogue: &mut UserDialogue) {
     warn_of_unreadable_data(table, dialogue);
     warn_of_delays(table, unsent, dialogue);
@@ -225,9 +225,9 @@ fn warn_of_unsent_columns(unsent: &[&FoundColumn], dialogue: &mut UserDialogue) 
             || EventField::EventType.name_match_rank(&column.name).is_some();
         let may_be_id = column.is_unique && !column.is_counter;
         let is_mentioned = dialogue
-            .doubts
+            .warnings
             .iter()
-            .any(|doubt| doubt.contains(&format!("`{}`", column.name)));
+            .any(|warning| warning.contains(&format!("`{}`", column.name)));
         (has_fitting_name || may_be_id || has_structured_content(column))
             && !is_mentioned
             && !name_contains_any_part(&column.name, PROGRESS)

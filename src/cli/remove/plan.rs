@@ -30,8 +30,8 @@ use tailpost_stores::dead_letters::access::delete_all_dead_letters;
 use tailpost_stores::dead_letters::given_up::with_given_up_events_store;
 use tailpost_stores::leftovers;
 use tailpost_stores::leftovers::StoreRemoval;
-use tailpost_stores::marks::{EarlierRunSearch, PipelinePresence};
 use tailpost_stores::state_files::StateFileKind;
+use tailpost_stores::traces::{EarlierRunSearch, PipelinePresence};
 use tokio::task::block_in_place;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
@@ -197,27 +197,27 @@ impl<'a> RemovalPlan<'a> {
             state_dir: state_dir.to_owned(),
             neighbours: [].into(),
         };
-        let marks = Box::pin(search.find_earlier_runs()).await;
+        let traces = Box::pin(search.find_earlier_runs()).await;
         let evidence = OwnershipEvidence {
             identity: &PipelineIdentity::for_check(search, self.file.path.clone()),
             saved,
-            marks: &marks.found,
+            traces: &traces.found,
             neighbours: &load_pipelines_in_same_folder(self.file),
         };
         let mut database = sources::of(&pipeline.source).find_objects_to_remove(evidence).await?;
-        if let Some(doubt) = database.doubt.take() {
+        if let Some(risk) = database.risk.take() {
             self.obstacles
-                .push(RemovalObstacle::could_not_check("events wait", doubt));
+                .push(RemovalObstacle::could_not_check("events wait", risk));
         } else if let Some(saved) =
             saved.filter(|_| database.may_hold_events && database.reader.is_none() && !self.arguments.force)
         {
             let waiting = Box::pin(self.find_undelivered_events(saved)).await;
             // The pipeline may have started while the log was read, or a new table may have appeared.
             database = sources::of(&pipeline.source).find_objects_to_remove(evidence).await?;
-            let doubt = database
-                .doubt
-                .map(|doubt| RemovalObstacle::could_not_check("events wait", doubt));
-            self.obstacles.extend(waiting.or(doubt));
+            let risk = database
+                .risk
+                .map(|risk| RemovalObstacle::could_not_check("events wait", risk));
+            self.obstacles.extend(waiting.or(risk));
         }
         self.unchecked.extend(database.unchecked);
         if database
@@ -225,7 +225,7 @@ impl<'a> RemovalPlan<'a> {
             .iter()
             .any(|found| found.kind == LeftoverKind::Slot && found.removal.is_ok())
         {
-            let unread = marks.unread.iter().cloned();
+            let unread = traces.unread.iter().cloned();
             self.obstacles
                 .extend(unread.map(|place| RemovalObstacle::could_not_check("a renamed pipeline has the slot", place)));
         }

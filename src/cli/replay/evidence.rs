@@ -74,10 +74,10 @@ impl ReplayEvidence {
             let found = std::mem::take(found);
             self.save_with(|file, sink| file.add_rows(sink, found, schemas.iter().map(Vec::as_slice)));
         };
-        let looking = find_kept_rows_in_target(pipeline, rows, start_progress, |table, print, stamps| {
-            kept.remove(table, &print);
-            schemas.insert(stamps.0);
-            found.push(print.digest(table));
+        let looking = find_kept_rows_in_target(pipeline, rows, start_progress, |table, fingerprint, schema_refs| {
+            kept.remove(table, &fingerprint);
+            schemas.insert(schema_refs.0);
+            found.push(fingerprint.digest(table));
             if found.len() == ROWS_IN_TRANSACTION {
                 save(&mut found, &schemas);
             }

@@ -12,7 +12,7 @@ use tailpost_factories::sources::slot_of;
 use tailpost_observe::pipeline_registry::{AbandonedSlot, PipelineRegistry};
 use tailpost_stores::checkpoints::Document;
 use tailpost_stores::leftovers::read_checkpoint_copies;
-use tailpost_stores::marks::{OneLineStateFile, PipelinePresence, StateFileKind};
+use tailpost_stores::traces::{OneLineStateFile, PipelinePresence, StateFileKind};
 use tokio::sync::watch;
 use tokio::time::timeout;
 

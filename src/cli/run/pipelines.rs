@@ -15,7 +15,7 @@ use tailpost_readers::dev::{announce_dev_mode, run_dev_pipeline};
 use tailpost_relay::supervisor;
 use tailpost_relay::supervisor::{PipelineError, RunOptions};
 use tailpost_source::RecoveryOverride;
-use tailpost_stores::marks::PipelinePresence;
+use tailpost_stores::traces::PipelinePresence;
 use tokio::sync::{mpsc, watch};
 use tokio::task::{self, JoinError, JoinSet};
 use tokio::time::Instant;
@@ -151,8 +151,8 @@ impl RunningPipelines {
         // In a group, a pipeline starts only when it is assigned.
         let own = if all.group.is_none() { files } else { Vec::new() };
         for file in own {
-            for slip in file.notes.iter().filter(|note| note.is_slip) {
-                tracing::warn!(name = file.pipeline.name.as_str(), "{slip}");
+            for lint in file.notes.iter().filter(|note| note.is_lint) {
+                tracing::warn!(name = file.pipeline.name.as_str(), "{lint}");
             }
             let pipeline = all.build_pipeline(file);
             all.settings.enable_monitoring(&pipeline.file, &pipeline.status)?;

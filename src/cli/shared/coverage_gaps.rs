@@ -26,7 +26,7 @@ pub(in crate::cli) struct RangeCoverageGaps {
     failures: Vec<String>,
     notes: Vec<String>,
     /// The reasons why events of the range may be gone. They do not matter if each wanted id is found.
-    doubts: Vec<String>,
+    risks: Vec<String>,
 }
 
 pub(in crate::cli) struct CoverageReport {
@@ -45,7 +45,7 @@ impl RangeCoverageGaps {
             tally: SharedReplayFindings::default(),
             failures: Vec::new(),
             notes: Vec::new(),
-            doubts: Vec::new(),
+            risks: Vec::new(),
         }
     }
 
@@ -58,7 +58,7 @@ impl RangeCoverageGaps {
     }
 
     pub(super) fn fail_unless_all_ids_are_met(&mut self, text: String) {
-        self.doubts.push(text);
+        self.risks.push(text);
     }
 
     pub(in crate::cli) fn print_note(&mut self, text: String) {
@@ -101,7 +101,7 @@ impl RangeCoverageGaps {
         let has_met_all_ids = self.ids.is_some() && unmet.is_empty();
         self.report_source_read_problems(has_met_all_ids);
         if !has_met_all_ids {
-            self.failures.splice(..0, std::mem::take(&mut self.doubts));
+            self.failures.splice(..0, std::mem::take(&mut self.risks));
         }
         if let Some(SharedEventId {
             id,

@@ -34,12 +34,12 @@ impl<'t> Expectation<'t> {
 
     /// The line has the form `FATE[: REASON[: PART OF THE ERROR]]`.
     fn matches_unpublished_result(&self, result: &EventResult) -> bool {
-        let EventResult::Unpublished { fate, error } = result else {
+        let EventResult::Unpublished { outcome, error } = result else {
             return false;
         };
-        let fate = fate.to_string();
+        let outcome = outcome.to_string();
         let mut wanted = self.line.splitn(3, ':').map(str::trim);
-        let mut found = fate.split(": ");
+        let mut found = outcome.split(": ");
         wanted.by_ref().take(2).all(|word| found.next() == Some(word))
             && wanted.all(|part| error.as_ref().is_some_and(|error| error.contains(part)))
     }

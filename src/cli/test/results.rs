@@ -27,19 +27,19 @@ pub(super) enum EventResult {
     Published(Record),
     /// `error` is `None` if the pipeline is meant to skip such events.
     Unpublished {
-        fate: UnpublishedFate,
+        outcome: UnpublishedOutcome,
         error: Option<String>,
     },
 }
 
-pub(super) enum UnpublishedFate {
+pub(super) enum UnpublishedOutcome {
     Skipped(SkipReason),
     DeadLetter(DeadLetterReason),
     Halt { policy_key: &'static str },
 }
 
 /// Users' test files contain these words.
-impl fmt::Display for UnpublishedFate {
+impl fmt::Display for UnpublishedOutcome {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Skipped(SkipReason::Filtered) => f.write_str("filtered"),
@@ -53,7 +53,7 @@ impl fmt::Display for UnpublishedFate {
 impl EventResult {
     fn skipped(reason: SkipReason) -> Self {
         Self::Unpublished {
-            fate: UnpublishedFate::Skipped(reason),
+            outcome: UnpublishedOutcome::Skipped(reason),
             error: None,
         }
     }
@@ -62,16 +62,16 @@ impl EventResult {
     pub(super) fn to_line(&self) -> String {
         match self {
             Self::Published(record) => format_record(record),
-            Self::Unpublished { fate, .. } => fate.to_string(),
+            Self::Unpublished { outcome, .. } => outcome.to_string(),
         }
     }
 
     pub(super) fn to_line_with_error(&self) -> String {
         match self {
             Self::Unpublished {
-                fate,
+                outcome,
                 error: Some(error),
-            } => format!("{fate}: {error}"),
+            } => format!("{outcome}: {error}"),
             _ => self.to_line(),
         }
     }
@@ -93,7 +93,7 @@ pub(super) fn run_processors_on_batches(
                     .unwrap_or_else(|error| result_under_error_policy(pipeline, &error)),
             );
             if let Some(EventResult::Unpublished {
-                fate: UnpublishedFate::Halt { .. },
+                outcome: UnpublishedOutcome::Halt { .. },
                 ..
             }) = results.last()
             {
@@ -126,20 +126,20 @@ fn process_event(
 }
 
 fn result_under_error_policy(pipeline: &Pipeline, error: &ProcessError) -> EventResult {
-    let fate = match (error.policy(&pipeline.errors), DeadLetterBuilder::new(pipeline)) {
-        (ErrorPolicy::Skip, _) => UnpublishedFate::Skipped(error.skip_reason()),
+    let outcome = match (error.policy(&pipeline.errors), DeadLetterBuilder::new(pipeline)) {
+        (ErrorPolicy::Skip, _) => UnpublishedOutcome::Skipped(error.skip_reason()),
         (ErrorPolicy::DeadLetter, Some(mut dead_letters)) => match dead_letters.build_for_event(error, UNIX_EPOCH) {
-            Ok(dead_letter) => UnpublishedFate::DeadLetter(dead_letter.reason),
-            Err(_) => UnpublishedFate::Halt {
+            Ok(dead_letter) => UnpublishedOutcome::DeadLetter(dead_letter.reason),
+            Err(_) => UnpublishedOutcome::Halt {
                 policy_key: "oversized",
             },
         },
-        (ErrorPolicy::Halt | ErrorPolicy::DeadLetter, _) => UnpublishedFate::Halt {
+        (ErrorPolicy::Halt | ErrorPolicy::DeadLetter, _) => UnpublishedOutcome::Halt {
             policy_key: error.policy_config_key(),
         },
     };
     EventResult::Unpublished {
-        fate,
+        outcome,
         error: Some(error.to_string()),
     }
 }

@@ -90,8 +90,8 @@ impl Workload {
         let mut written = Written::default();
         let mut app = None;
         while !self.is_stopped() {
-            let most = if random.random_ratio(1, 20) { LARGE } else { SMALL };
-            let numbers = written.committed..written.committed + random.random_range(1..=most);
+            let max = if random.random_ratio(1, 20) { LARGE } else { SMALL };
+            let numbers = written.committed..written.committed + random.random_range(1..=max);
             let messages = |random: &mut StdRng, numbers: std::ops::Range<u64>| -> Vec<Event> {
                 let key = |random: &mut StdRng| random.random_range(0..KEYS);
                 numbers

@@ -3,7 +3,7 @@
 use super::{as_admin, assert_arrived, for_table, insert, make_table, with_publication};
 use crate::support::{Bed, DEADLINE, Db, EditText, eventually};
 
-const DOUBT: &str = "so events may be missing";
+const RISK: &str = "so events may be missing";
 
 #[test]
 fn a_reverted_publication_change_warns_once_and_a_replay_sends_the_missed_rows() {
@@ -30,10 +30,10 @@ fn a_reverted_publication_change_warns_once_and_a_replay_sends_the_missed_rows()
         insert(&bed, number);
         as_admin(&bed, &format!("ALTER PUBLICATION {publication} {back}"));
         relay.rewrite(&bed.fill(&with_publication(&for_table(), publication)));
-        relay.checked(0, &[DOUBT]);
+        relay.checked(0, &[RISK]);
         for warnings in [1, 0] {
             relay.run_once();
-            assert_eq!(relay.count_log(DOUBT), warnings, "{away}");
+            assert_eq!(relay.count_log(RISK), warnings, "{away}");
         }
     }
     let replayed = relay.command(&["replay"], &["--from", "rows", "--since", "1h"]);
@@ -59,13 +59,13 @@ fn a_table_readded_to_the_publication_is_reported_but_an_auto_added_table_is_not
     });
     relay.stop();
     relay.start_ready();
-    assert_eq!(relay.count_lines(|line| line.contains(DOUBT)), 0);
+    assert_eq!(relay.count_lines(|line| line.contains(RISK)), 0);
     as_admin(
         &bed,
         "ALTER PUBLICATION <publication> DROP TABLE outbox; INSERT INTO outbox VALUES (2, '2'); \
          ALTER PUBLICATION <publication> ADD TABLE outbox",
     );
-    assert!(relay.wait_log(DOUBT).contains("outbox"));
+    assert!(relay.wait_log(RISK).contains("outbox"));
 }
 
 #[test]
@@ -79,7 +79,7 @@ fn check_reports_a_changed_publication_option_even_if_a_table_was_added_too() {
         "CREATE TABLE other (); ALTER PUBLICATION <publication> ADD TABLE other; \
          ALTER PUBLICATION <publication> SET (publish = 'insert')",
     );
-    relay.checked(0, &[DOUBT]);
+    relay.checked(0, &[RISK]);
 }
 
 #[test]
@@ -95,6 +95,6 @@ fn a_recreated_outbox_table_warns_unless_it_joined_the_publication_in_the_same_t
             &format!("BEGIN; {swap}; {between} ALTER PUBLICATION <publication> ADD TABLE outbox; COMMIT"),
         );
         relay.run_once();
-        assert_eq!(relay.count_log(DOUBT), warnings, "{old}");
+        assert_eq!(relay.count_log(RISK), warnings, "{old}");
     }
 }

@@ -1,8 +1,8 @@
 //! After a gap in the log, a refill sends the outbox rows that may be missing.
 
-mod doubts;
 mod operator;
 mod outlook;
+mod risks;
 mod unattended;
 
 use tailpost_core::position::Position;

@@ -58,7 +58,7 @@ fn lost_log_is_refilled_under_load_in_spite_of_kills_and_a_long_transaction(db: 
 
     let verified = relay.command(&["verify", "--json"], &["--since", "1h"]);
     let report: serde_json::Value = serde_json::from_str(&verified.stdout).unwrap();
-    let [found, doubled] = ["found", "doubled"].map(|fate| report["counts"][fate].as_u64().unwrap_or(0));
+    let [found, doubled] = ["found", "doubled"].map(|outcome| report["counts"][outcome].as_u64().unwrap_or(0));
     assert_eq!((verified.code, found + doubled), (0, rows + 1), "{verified:?}");
     relay.stop();
     relay.rewrite(&bed.fill(&with_cleanup("0s")));

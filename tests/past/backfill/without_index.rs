@@ -158,7 +158,7 @@ fn a_schema_migration_is_not_blocked_while_a_backfill_sorts_its_keys() {
         let bed = Bed::new(db);
         create_events(&bed, 30);
         // The condition keeps a query from ending while the test holds the lock.
-        let (condition, lock, held_queries, patience) = match db {
+        let (condition, lock, held_queries, timeout) = match db {
             Db::Postgres => (
                 "pg_advisory_xact_lock_shared(1)::text = ''",
                 "SELECT pg_advisory_lock(1)".to_owned(),
@@ -186,7 +186,7 @@ fn a_schema_migration_is_not_blocked_while_a_backfill_sorts_its_keys() {
         eventually(DEADLINE, "a running sort", || {
             kept_rows::count(&mut holder, &held_queries) > 0
         });
-        bed.app().run(&format!("{patience}; ALTER TABLE events ADD more int"));
+        bed.app().run(&format!("{timeout}; ALTER TABLE events ADD more int"));
         drop(holder);
         relay.wait_log("a migration needs a table's lock");
         assert_completed(&target, &mut relay);

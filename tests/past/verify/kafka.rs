@@ -58,7 +58,7 @@ fn verify_distinguishes_duplicate_out_of_order_and_altered_records() {
     let counts = [("found", 2), ("doubled", 1), ("out_of_order", 1), ("different", 1)];
     let report = verify(&relay, &["--show-values"], 1, &counts);
     assert_eq!(
-        counts.map(|(fate, _)| listed(&report, fate, "id")[0]),
+        counts.map(|(outcome, _)| listed(&report, outcome, "id")[0]),
         ["a2", "a1", "b2", "c1"]
     );
     assert!(

@@ -1,8 +1,8 @@
 //! `tailpost verify` compares the database's events with the target's records.
 
-mod fates;
 mod gap;
 mod kafka;
+mod outcomes;
 mod queues;
 mod rehearsal;
 mod upgrade;
@@ -29,7 +29,7 @@ fn verify(relay: &Relay, options: &[&str], code: i32, counts: &[(&str, u64)]) ->
         .as_object()
         .unwrap()
         .iter()
-        .map(|(fate, count)| (fate.as_str(), count.as_u64().unwrap()));
+        .map(|(outcome, count)| (outcome.as_str(), count.as_u64().unwrap()));
     assert_eq!(
         BTreeMap::from_iter(all.filter(|(_, count)| *count > 0)),
         BTreeMap::from_iter(counts.to_vec()),
@@ -38,13 +38,13 @@ fn verify(relay: &Relay, options: &[&str], code: i32, counts: &[(&str, u64)]) ->
     report
 }
 
-/// One field of each listed event with this fate.
-fn listed<'r>(report: &'r Value, fate: &str, field: &str) -> Vec<&'r str> {
+/// One field of each listed event with this outcome.
+fn listed<'r>(report: &'r Value, outcome: &str, field: &str) -> Vec<&'r str> {
     let events = report["events"]
         .as_array()
         .unwrap()
         .iter()
-        .filter(|event| event["fate"] == fate);
+        .filter(|event| event["fate"] == outcome);
     events.map(|event| event[field].as_str().unwrap_or_default()).collect()
 }
 

@@ -202,11 +202,11 @@ impl Shared {
         loop {
             match (state.mode, state.target) {
                 (Mode::Cut, _) => return None,
-                (Mode::Limited(most), _) if carried > most => return None,
+                (Mode::Limited(max), _) if carried > max => return None,
                 (Mode::Open | Mode::Limited(_) | Mode::Resetting(_), Some(target)) => {
                     return Some((target, Duration::ZERO));
                 }
-                (Mode::Clogged(most), Some(target)) if carried <= most => return Some((target, Duration::ZERO)),
+                (Mode::Clogged(max), Some(target)) if carried <= max => return Some((target, Duration::ZERO)),
                 (Mode::Slow(delay), Some(target)) => return Some((target, delay)),
                 (Mode::Silent | Mode::Clogged(_), _) | (_, None) => {
                     state = self.changed.wait(state).unwrap_or_else(PoisonError::into_inner);

@@ -57,13 +57,13 @@ pub(super) fn keep_up(
     let left = database.rows(&format!("SELECT count(*) FROM kept WHERE id > {last_old}"))?;
     running.stop()?;
     database.run("TRUNCATE kept")?;
-    let most = ROWS_PER_SECOND * MAX_SECONDS_LEFT;
+    let max = ROWS_PER_SECOND * MAX_SECONDS_LEFT;
     Ok(Verdict {
         row: row.to_owned(),
         what: format!("{title}: new rows that a clean-up with `after: 10s` leaves in a large table"),
-        target: format!("at most {most}"),
+        target: format!("at most {max}"),
         measured: format!("{left} of {written}, written in {seconds:.1} s"),
-        met: left <= most && seconds < f64::from(WRITING_SECONDS + 1),
+        met: left <= max && seconds < f64::from(WRITING_SECONDS + 1),
         beside: None,
     })
 }

@@ -14,7 +14,7 @@ pub(super) struct GapFacts {
     pub(super) is_flag_used: bool,
     /// The setting `refill`.
     pub(super) may_run_unattended: bool,
-    pub(super) doubts: Vec<String>,
+    pub(super) risks: Vec<String>,
     pub(super) sends_whole_outbox: bool,
     pub(super) has_unordered_outbox: bool,
     /// See [`RefillSurvey::hides_deleted_rows`](super::RefillSurvey::hides_deleted_rows).
@@ -37,20 +37,20 @@ pub(super) enum RefillDecision {
 impl GapFacts {
     /// Also returns all reasons why the refill needs an operator.
     pub(super) fn decide(self) -> (RefillDecision, Vec<String>) {
-        let mut doubts = self.doubts;
+        let mut risks = self.risks;
         // A refill of all rows would take as long as the last one, and so they would never end.
         if self.before == BeforeHalt::Refill && self.sends_whole_outbox {
-            doubts.push(LOG_EXPIRES.to_owned());
+            risks.push(LOG_EXPIRES.to_owned());
         }
         let decision = match self.before {
             BeforeHalt::CautiousRefill if self.is_same_log => RefillDecision::SecondTry,
             BeforeHalt::Flag if !self.is_flag_used && self.hides_deleted_rows => RefillDecision::Cautious,
             BeforeHalt::Flag if !self.is_flag_used => RefillDecision::ByOperator,
-            _ if !self.may_run_unattended || !doubts.is_empty() => RefillDecision::WaitForOperator,
+            _ if !self.may_run_unattended || !risks.is_empty() => RefillDecision::WaitForOperator,
             _ if self.has_unordered_outbox => RefillDecision::Provisional,
             _ => RefillDecision::Unattended,
         };
-        (decision, doubts)
+        (decision, risks)
     }
 }
 
@@ -63,7 +63,7 @@ mod tests {
     type Edit = fn(&mut GapFacts);
 
     const SETTING: Edit = |facts| facts.may_run_unattended = true;
-    const DOUBT: Edit = |facts| facts.doubts.push("a doubt".to_owned());
+    const RISK: Edit = |facts| facts.risks.push("a doubt".to_owned());
     const USED: Edit = |facts| facts.is_flag_used = true;
     const SAME_LOG: Edit = |facts| facts.is_same_log = true;
     const ALL_ROWS: Edit = |facts| facts.sends_whole_outbox = true;
@@ -71,32 +71,32 @@ mod tests {
     const HIDES: Edit = |facts| facts.hides_deleted_rows = true;
 
     #[test]
-    fn a_refill_needs_an_unused_flag_or_the_setting_without_a_doubt() {
+    fn a_refill_needs_an_unused_flag_or_the_setting_without_a_risk() {
         let cases: &[(BeforeHalt, &[Edit], RefillDecision, usize)] = &[
             (Nothing, &[SAME_LOG], WaitForOperator, 0),
             (Nothing, &[SETTING], Unattended, 0),
             (Nothing, &[SETTING, ALL_ROWS, HIDES], Unattended, 0),
             (Nothing, &[SETTING, UNORDERED], Provisional, 0),
-            (Nothing, &[SETTING, UNORDERED, DOUBT], WaitForOperator, 1),
-            (Flag, &[DOUBT, UNORDERED], ByOperator, 1),
+            (Nothing, &[SETTING, UNORDERED, RISK], WaitForOperator, 1),
+            (Flag, &[RISK, UNORDERED], ByOperator, 1),
             (Flag, &[HIDES], Cautious, 0),
             (Flag, &[USED, HIDES], WaitForOperator, 0),
             (Flag, &[USED, SETTING], Unattended, 0),
-            (Flag, &[USED, SETTING, DOUBT], WaitForOperator, 1),
+            (Flag, &[USED, SETTING, RISK], WaitForOperator, 1),
             (Refill, &[SAME_LOG], WaitForOperator, 0),
             (Refill, &[SETTING], Unattended, 0),
             (Refill, &[SETTING, ALL_ROWS], WaitForOperator, 1),
-            (CautiousRefill, &[SAME_LOG, USED, HIDES, ALL_ROWS, DOUBT], SecondTry, 1),
+            (CautiousRefill, &[SAME_LOG, USED, HIDES, ALL_ROWS, RISK], SecondTry, 1),
             (CautiousRefill, &[HIDES], WaitForOperator, 0),
         ];
-        for (at, &(before, edits, expected, doubt_count)) in cases.iter().enumerate() {
+        for (at, &(before, edits, expected, risk_count)) in cases.iter().enumerate() {
             let mut facts = GapFacts {
                 before,
                 ..GapFacts::default()
             };
             edits.iter().for_each(|edit| edit(&mut facts));
-            let (decision, doubts) = facts.decide();
-            assert_eq!((decision, doubts.len()), (expected, doubt_count), "case {at}");
+            let (decision, risks) = facts.decide();
+            assert_eq!((decision, risks.len()), (expected, risk_count), "case {at}");
         }
     }
 }

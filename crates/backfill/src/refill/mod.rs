@@ -8,8 +8,8 @@
 
 pub mod bounds;
 mod decision;
-pub mod doubts;
 pub(crate) mod preflight;
+pub mod risks;
 pub mod survey;
 
 use decision::{GapFacts, RefillDecision};
@@ -19,13 +19,13 @@ use tailpost_core::position::{HighestKeys, Horizon, Position, RecoveryFlag, Rows
 use tailpost_core::report::diagnosis::Diagnosis;
 use tailpost_core::report::error_text::error_chain;
 use tailpost_core::report::plural::count_of;
-use tailpost_source::error::{GapKind, WayKind};
+use tailpost_source::error::{GapKind, RemedyKind};
 use tailpost_source::{PipelineIdentity, RecoveryAction, SourceError, TableError};
 
 use crate::Rows;
 
-/// A halt names no more doubts than this.
-const MAX_NAMED_DOUBTS: usize = 5;
+/// A halt names no more risks than this.
+const MAX_NAMED_RISKS: usize = 5;
 
 /// What follows when a connection has ended with an error.
 pub enum GapResponse {
@@ -70,7 +70,7 @@ impl DecidedRefill {
             saved: self.checkpoint_for_second_look.as_ref(),
             gap_kind: Some(GapKind::LostLog),
         };
-        if past.saved.is_some() && !past.survey_gap().await?.doubts(past).is_empty() {
+        if past.saved.is_some() && !past.survey_gap().await?.risks(past).is_empty() {
             return Err(TableError::RefillOutdated.into());
         }
         Ok(())
@@ -86,7 +86,7 @@ pub async fn respond_to_halt(
     before: BeforeHalt,
 ) -> GapResponse {
     let (gap_kind @ Some(_), Some(pipeline)) = (error.fault().gap, identity.pipeline()) else {
-        return GapResponse::Fail(identity.explain_ways_out(error));
+        return GapResponse::Fail(identity.explain_remedies(error));
     };
     // A checkpoint on a server is not claimed if it is from another database server.
     let peeked = match checkpoint {
@@ -107,9 +107,9 @@ pub async fn respond_to_halt(
             return GapResponse::Fail(explain_obstacle(identity, error, &obstacle, is_wanted));
         }
     };
-    let (decision, doubts) = gather_facts(identity, past, &survey, before).decide();
+    let (decision, risks) = gather_facts(identity, past, &survey, before).decide();
     if decision == RefillDecision::WaitForOperator {
-        return GapResponse::Fail(offer_refill(identity, error, &survey, &doubts));
+        return GapResponse::Fail(offer_refill(identity, error, &survey, &risks));
     }
     tracing::warn!(
         gap = Diagnosis::from_message(error_chain(&error)).cause,
@@ -117,8 +117,8 @@ pub async fn respond_to_halt(
          deleted or changed rows of the gap",
         survey.describe_count()
     );
-    for doubt in doubts {
-        tracing::warn!("the operator has asked for this refill, although {doubt}");
+    for risk in risks {
+        tracing::warn!("the operator has asked for this refill, although {risk}");
     }
     if decision == RefillDecision::SecondTry {
         tracing::warn!(
@@ -153,7 +153,7 @@ fn gather_facts(
         is_same_log: past.gap_kind == Some(GapKind::LostLog),
         is_flag_used: identity.used_flag().is_some(),
         may_run_unattended: past.pipeline.refill,
-        doubts: survey.doubts(past),
+        risks: survey.risks(past),
         sends_whole_outbox: survey.outboxes.iter().any(|rows| rows.are_all),
         has_unordered_outbox: survey.outboxes.iter().any(|rows| !rows.traits.has_known_order),
         hides_deleted_rows: survey.hides_deleted_rows,
@@ -166,14 +166,14 @@ fn offer_refill(
     identity: &PipelineIdentity,
     error: SourceError,
     survey: &RefillSurvey,
-    doubts: &[String],
+    risks: &[String],
 ) -> SourceError {
     let halt = Diagnosis::from_message(error_chain(&error));
     let mut cause = format!("{}. A refill would send {}", halt.cause, survey.describe_count());
-    if !doubts.is_empty() {
-        let named = &doubts[..doubts.len().min(MAX_NAMED_DOUBTS)];
+    if !risks.is_empty() {
+        let named = &risks[..risks.len().min(MAX_NAMED_RISKS)];
         cause += &format!(". Only an operator may begin it, because {}", named.join(", and "));
-        if let more @ 1.. = doubts.len() - named.len() {
+        if let more @ 1.. = risks.len() - named.len() {
             cause += &format!(", and for {reasons}", reasons = count_of(more, "more reasons"));
         }
     }
@@ -181,15 +181,16 @@ fn offer_refill(
         "if this is the right server and its outbox keeps the rows, start once with {} to send them",
         identity.flag_for_next_start(RecoveryFlag::Refill)
     );
-    let ways = error.ways_out();
-    if let Some(better) = ways.describe(&[WayKind::Resume]) {
+    let remedies = error.remedies();
+    if let Some(better) = remedies.describe(&[RemedyKind::Resume]) {
         remedy = format!("{better}. Otherwise, {remedy}");
     }
     remedy.extend(
-        ways.describe(&[WayKind::Advice])
+        remedies
+            .describe(&[RemedyKind::Advice])
             .map(|rest| format!(". Other ways: {rest}")),
     );
-    if let Some(flag) = ways.preferred_flag() {
+    if let Some(flag) = remedies.preferred_flag() {
         let flag = identity.flag_for_next_start(flag);
         remedy += &format!(". Only if no row has the missing events, start once with {flag} to go on without them");
     }
@@ -208,11 +209,11 @@ fn explain_obstacle(
     is_wanted: bool,
 ) -> SourceError {
     if !is_wanted && matches!(obstacle, SourceError::Table(TableError::NoRows { .. })) {
-        return identity.explain_ways_out(error);
+        return identity.explain_remedies(error);
     }
     let obstacle = obstacle.describe_without_flags();
     let may_be_overtaken = error.fault().may_be_overtaken;
-    let halt = Diagnosis::from_message(error_chain(&identity.explain_ways_out(error)));
+    let halt = Diagnosis::from_message(error_chain(&identity.explain_remedies(error)));
     let remedy = match obstacle.remedy {
         Some(first) => Some(format!(
             "for a refill, {first}. If that is not possible: {}",

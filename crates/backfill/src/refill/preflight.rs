@@ -5,9 +5,9 @@ use tailpost_core::position::Position;
 use tailpost_core::report::diagnosis::Diagnosis;
 use tailpost_core::report::error_text::error_chain;
 use tailpost_core::report::finding::Finding;
-use tailpost_source::{PipelineIdentity, PositionOrMarks, RecoveryAction, SourceError};
+use tailpost_source::{PipelineIdentity, PositionOrTraces, RecoveryAction, SourceError};
 
-use super::doubts::{RowsToRefill, doubts_about_pipeline};
+use super::risks::{RowsToRefill, risks_about_pipeline};
 use super::survey::{PipelinePast, RefillOutlook};
 use super::{BeforeHalt, RefillDecision, explain_obstacle, gather_facts, offer_refill};
 use crate::Rows;
@@ -20,7 +20,7 @@ pub async fn check_halt(
     identity: &PipelineIdentity,
     subject: &'static str,
     error: SourceError,
-    beginning: Option<&PositionOrMarks>,
+    beginning: Option<&PositionOrTraces>,
 ) -> Vec<Finding> {
     let failure = |error: SourceError| Finding::bad(subject, error_chain(&error));
     let (gap_kind @ Some(_), Some(pipeline), Some(beginning)) = (error.fault().gap, identity.pipeline(), beginning)
@@ -37,12 +37,12 @@ pub async fn check_halt(
         Ok(survey) => survey,
         Err(obstacle) => return vec![failure(explain_obstacle(identity, error, &obstacle, pipeline.refill))],
     };
-    let (decision, doubts) = gather_facts(identity, past, &survey, BeforeHalt::Nothing).decide();
+    let (decision, risks) = gather_facts(identity, past, &survey, BeforeHalt::Nothing).decide();
     let halt = if decision != RefillDecision::WaitForOperator {
         let gap = Diagnosis::from_message(error_chain(&error)).cause;
         Finding::warning(subject, format!("{gap}. The next start refills this gap by itself"))
     } else {
-        failure(offer_refill(identity, error, &survey, &doubts))
+        failure(offer_refill(identity, error, &survey, &risks))
     };
     Vec::from_iter([halt].into_iter().chain(survey.outboxes.iter().map(describe_rows)))
 }
@@ -74,7 +74,7 @@ pub async fn check_refill(
         saved,
         gap_kind: None,
     };
-    let doubtful = |text: Diagnosis| Finding::warning(REFILL, text.to_string());
+    let uncertain = |text: Diagnosis| Finding::warning(REFILL, text.to_string());
     let outlook = match past.look_ahead().await {
         Ok(outlook) => outlook,
         Err(obstacle @ SourceError::Table(_)) if obstacle.recovery_action() == RecoveryAction::Halt => {
@@ -86,15 +86,15 @@ pub async fn check_refill(
             return vec![Finding::warning(REFILL, text)];
         }
     };
-    let lines = group_outboxes_by_doubts(past, &outlook)
+    let lines = group_outboxes_by_risks(past, &outlook)
         .into_iter()
-        .map(|(outboxes, doubts)| {
-            if doubts.is_empty() {
+        .map(|(outboxes, risks)| {
+            if risks.is_empty() {
                 return Finding::good(REFILL, format!("a gap in {outboxes} heals by itself"));
             }
-            let causes = Vec::from_iter(doubts.iter().map(|doubt| doubt.cause.as_str())).join(", and ");
-            let remedies = Vec::from_iter(doubts.iter().filter_map(|doubt| doubt.remedy.as_deref())).join("; ");
-            doubtful(Diagnosis {
+            let causes = Vec::from_iter(risks.iter().map(|risk| risk.cause.as_str())).join(", and ");
+            let remedies = Vec::from_iter(risks.iter().filter_map(|risk| risk.remedy.as_deref())).join("; ");
+            uncertain(Diagnosis {
                 cause: format!("a gap in {outboxes} may wait for --refill, because {causes}"),
                 remedy: (!remedies.is_empty()).then_some(remedies),
             })
@@ -102,32 +102,32 @@ pub async fn check_refill(
     lines.collect()
 }
 
-/// Outboxes with equal doubts share a line, such as "`a.outbox` and 99 more".
-fn group_outboxes_by_doubts(past: PipelinePast<'_>, outlook: &RefillOutlook) -> Vec<(String, Vec<Diagnosis>)> {
+/// Outboxes with equal risks share a line, such as "`a.outbox` and 99 more".
+fn group_outboxes_by_risks(past: PipelinePast<'_>, outlook: &RefillOutlook) -> Vec<(String, Vec<Diagnosis>)> {
     const MAX_NAMED: usize = 5;
     let pipeline = past.pipeline;
     let of_file = [
-        doubts_about_pipeline(pipeline),
+        risks_about_pipeline(pipeline),
         past.owes_limited_backfill().then(|| {
             "the backfill, which leaves some rows out, has not ended yet. Remedy: run `tailpost check` again after it".to_owned()
         }),
     ];
     let mut common = Vec::from_iter(of_file.into_iter().flatten().map(Diagnosis::from_message));
-    common.extend(outlook.doubts.iter().cloned());
+    common.extend(outlook.risks.iter().cloned());
     let cleanup_age = pipeline.cleanup.as_ref().map(|cleanup| cleanup.after);
     let mut groups: Vec<(Vec<String>, Vec<Diagnosis>)> = Vec::new();
     for outbox in &outlook.outboxes {
         let name = format!("`{}`", outbox.traits.name);
-        let doubts = [outbox.all_doubts(cleanup_age), common.clone()].concat();
-        match groups.iter_mut().find(|(_, others)| *others == doubts) {
+        let risks = [outbox.all_risks(cleanup_age), common.clone()].concat();
+        match groups.iter_mut().find(|(_, others)| *others == risks) {
             Some((names, _)) => names.push(name),
-            None => groups.push((vec![name], doubts)),
+            None => groups.push((vec![name], risks)),
         }
     }
     let has_several = groups.len() > 1;
-    let lines = groups.into_iter().map(|(mut names, mut doubts)| {
-        if has_several && doubts.is_empty() {
-            doubts.push(Diagnosis::from_message("another outbox can halt the pipeline"));
+    let lines = groups.into_iter().map(|(mut names, mut risks)| {
+        if has_several && risks.is_empty() {
+            risks.push(Diagnosis::from_message("another outbox can halt the pipeline"));
         }
         let more = names.split_off(names.len().min(MAX_NAMED)).len();
         let more = if more > 0 {
@@ -135,7 +135,7 @@ fn group_outboxes_by_doubts(past: PipelinePast<'_>, outlook: &RefillOutlook) -> 
         } else {
             String::new()
         };
-        (names.join(", ") + &more, doubts)
+        (names.join(", ") + &more, risks)
     });
     lines.collect()
 }

@@ -12,7 +12,7 @@ use tailpost_source::error::GapKind;
 use tailpost_source::{RecoveryOverride, SourceError, TableError};
 
 use super::bounds::OutboxPast;
-use super::doubts::{OutboxOutlook, RowsToRefill, doubts_about_pipeline};
+use super::risks::{OutboxOutlook, RowsToRefill, risks_about_pipeline};
 use crate::{ExistingRowsDecision, Rows};
 
 /// What the refill of one gap would do.
@@ -36,8 +36,8 @@ pub struct RefillSurvey {
 #[derive(Debug, Default)]
 pub struct RefillOutlook {
     pub outboxes: Vec<OutboxOutlook>,
-    /// The doubts about the server and the DSN's user.
-    pub doubts: Vec<Diagnosis>,
+    /// The risks about the server and the DSN's user.
+    pub risks: Vec<Diagnosis>,
 }
 
 pub const MAY_MISS_TABLES: &str = "`outbox.tables` can match tables that the DSN's user may not read";
@@ -108,14 +108,14 @@ impl PipelinePast<'_> {
 
 impl RefillSurvey {
     /// The reasons why only an operator may begin this refill.
-    pub(crate) fn doubts(&self, past: PipelinePast<'_>) -> Vec<String> {
-        let mut doubts = Vec::from_iter(doubts_about_pipeline(past.pipeline));
+    pub(crate) fn risks(&self, past: PipelinePast<'_>) -> Vec<String> {
+        let mut risks = Vec::from_iter(risks_about_pipeline(past.pipeline));
         if past.gap_kind == Some(GapKind::OtherLog) || !self.is_same_history {
-            doubts.push("the database may have been restored, rewound or replaced".to_owned());
+            risks.push("the database may have been restored, rewound or replaced".to_owned());
         }
-        doubts.extend(self.may_miss_tables.then(|| MAY_MISS_TABLES.to_owned()));
-        doubts.extend(self.outboxes.iter().flat_map(RowsToRefill::doubts));
-        doubts
+        risks.extend(self.may_miss_tables.then(|| MAY_MISS_TABLES.to_owned()));
+        risks.extend(self.outboxes.iter().flat_map(RowsToRefill::risks));
+        risks
     }
 
     /// For example "17 rows of `shop.outbox`".

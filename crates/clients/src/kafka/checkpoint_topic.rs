@@ -56,7 +56,7 @@ pub fn ensure_checkpoint_topic(admin: &KafkaAdmin, topic: &CheckpointTopic) -> R
 pub fn dry_run_checkpoint_topic_setup(admin: &KafkaAdmin, topic: &CheckpointTopic) -> Result<(), DeliveryError> {
     match fetch_settings_if_exists(admin, &topic.name)? {
         Some(settings) => require_unlimited_retention(&topic.name, &settings).map_err(refused_error),
-        None if topic.create => create_checkpoint_topic(admin, topic, TopicCreationMode::Trial),
+        None if topic.create => create_checkpoint_topic(admin, topic, TopicCreationMode::ValidateOnly),
         None => Err(missing_topic_error(&topic.name)),
     }
 }
@@ -130,7 +130,7 @@ fn create_checkpoint_topic(
         create_topic(admin.client.inner(), wanted, creation)
     });
     let error = match created {
-        Ok(_) if creation == TopicCreationMode::Trial => return Ok(()),
+        Ok(_) if creation == TopicCreationMode::ValidateOnly => return Ok(()),
         Ok(refusal) => {
             let refused_settings = refusal.map(tracing::field::display);
             tracing::info!(topic = name, refused_settings, "checkpoint topic created");

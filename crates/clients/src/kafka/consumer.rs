@@ -78,7 +78,7 @@ pub fn record_from_message(message: &BorrowedMessage<'_>) -> Record {
         value: message.payload().map(Bytes::copy_from_slice),
         headers: read_message_headers(message),
         timestamp_ms: message.timestamp().to_millis().unwrap_or_default(),
-        about: None,
+        metadata: None,
         encoded_from: None,
     }
 }

@@ -107,11 +107,11 @@ pub fn abort<C: ProducerContext>(producer: &impl Producer<C>, timeout: Duration)
     Ok(producer.abort_transaction(timeout)?)
 }
 
-/// Repeats a call until its outcome is known, `is_over` is set or `patience` has elapsed. After each call that timed
+/// Repeats a call until its outcome is known, `is_over` is set or `time_limit` has elapsed. After each call that timed
 /// out, `unfinished` gets the error and the total time waited.
 pub fn retry_until_outcome_known(
     is_over: &AtomicBool,
-    patience: Option<Duration>,
+    time_limit: Option<Duration>,
     mut call: impl FnMut(Duration) -> Result<(), TransactionError>,
     mut unfinished: impl FnMut(&TransactionError, Duration),
 ) -> Result<(), TransactionError> {
@@ -123,7 +123,7 @@ pub fn retry_until_outcome_known(
             known => return known,
         };
         let waited = begun.elapsed();
-        if is_over.load(Ordering::Relaxed) || patience.is_some_and(|patience| waited >= patience) {
+        if is_over.load(Ordering::Relaxed) || time_limit.is_some_and(|time_limit| waited >= time_limit) {
             return Err(error);
         }
         unfinished(&error, waited);
@@ -190,8 +190,8 @@ mod tests {
     #[test]
     fn a_cancelled_or_timed_out_call_is_not_retried() {
         let unfinished = |_| Err(error(TransactionErrorKind::Unfinished));
-        for (is_over, patience) in [(true, None), (false, Some(Duration::ZERO))] {
-            let known = retry_until_outcome_known(&AtomicBool::new(is_over), patience, unfinished, |_, _| {
+        for (is_over, time_limit) in [(true, None), (false, Some(Duration::ZERO))] {
+            let known = retry_until_outcome_known(&AtomicBool::new(is_over), time_limit, unfinished, |_, _| {
                 panic!("it is not called again")
             });
             assert_eq!(known.unwrap_err().kind, TransactionErrorKind::Unfinished);

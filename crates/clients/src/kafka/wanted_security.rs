@@ -141,10 +141,10 @@ impl ProducerContext for ConnectionWatch {
     fn delivery(&self, _: &DeliveryResult<'_>, (): ()) {}
 }
 
-fn connect(address: &str, patience: Duration) -> Option<TcpStream> {
+fn connect(address: &str, timeout: Duration) -> Option<TcpStream> {
     let mut sockets = address.to_socket_addrs().ok()?;
-    let stream = sockets.find_map(|socket| TcpStream::connect_timeout(&socket, patience).ok())?;
-    stream.set_read_timeout(Some(patience)).ok()?;
+    let stream = sockets.find_map(|socket| TcpStream::connect_timeout(&socket, timeout).ok())?;
+    stream.set_read_timeout(Some(timeout)).ok()?;
     Some(stream)
 }
 

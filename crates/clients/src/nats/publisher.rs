@@ -143,11 +143,11 @@ impl CoreNatsPublisher {
         self.unsent.extend_from_slice(b"PING\r\n");
         self.socket.write_all(&std::mem::take(&mut self.unsent)).await?;
         self.socket.flush().await?;
-        let (most, mut violations) = (std::mem::take(&mut self.unsent_messages), Vec::new());
+        let (max, mut violations) = (std::mem::take(&mut self.unsent_messages), Vec::new());
         loop {
             let line = self.read_line().await?;
             match line.strip_prefix("-ERR").map(|error| error.trim_matches([' ', '\''])) {
-                Some(error) if error.starts_with("Permissions Violation") && violations.len() < most => {
+                Some(error) if error.starts_with("Permissions Violation") && violations.len() < max => {
                     violations.push(error.to_owned());
                 }
                 Some(error) => return Err(io::Error::other(error)),

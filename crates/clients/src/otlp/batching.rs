@@ -9,22 +9,22 @@ use tokio_util::sync::CancellationToken;
 /// How long an item may wait for more items to fill a request.
 const BATCH_DELAY: Duration = Duration::from_secs(1);
 
-/// Fills the empty `batch` with up to `most` items. Returns false once the queue is empty, and is closed or stopped.
+/// Fills the empty `batch` with up to `max` items. Returns false once the queue is empty, and is closed or stopped.
 /// Cancel safe: each item is in the queue or in `batch`.
 pub(super) async fn fill_batch_from_queue<T>(
     queue: &mut mpsc::Receiver<T>,
     batch: &mut Vec<T>,
-    most: usize,
+    max: usize,
     stop: &CancellationToken,
 ) -> bool {
     tokio::select! {
         biased; // empty the export queue before stopping
-        count = queue.recv_many(batch, most) => if count == 0 { return false },
+        count = queue.recv_many(batch, max) => if count == 0 { return false },
         () = stop.cancelled() => return false,
     }
     let until = Instant::now() + BATCH_DELAY;
-    while batch.len() < most {
-        let room = most - batch.len();
+    while batch.len() < max {
+        let room = max - batch.len();
         tokio::select! {
             count = queue.recv_many(batch, room) => if count == 0 { break },
             () = sleep_until(until) => break,

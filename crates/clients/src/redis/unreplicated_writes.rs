@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tailpost_config::{HostPort, RedisConfig, RedisDurability, RedisTopology};
-use tailpost_core::status::{AcknowledgedWrites, PipelineStatus, ReplicaDoubt, TargetLoss};
+use tailpost_core::status::{AcknowledgedWrites, PipelineStatus, ReplicationRisk, TargetLoss};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::connection::RedisConnection;
@@ -98,14 +98,14 @@ pub fn spawn_replica_watch(config: &RedisConfig, status: Arc<PipelineStatus>) ->
         return None;
     };
     let nodes = RedisNodes::new(config.clone());
-    status.set_replica_warning(Some(ReplicaDoubt::NotAskedYet));
+    status.set_replica_warning(Some(ReplicationRisk::NotAskedYet));
     Some(AbortOnDropHandle::new(tokio::spawn(async move {
         let mut primary = None;
         loop {
             let look = Box::pin(poll_replica_state(&nodes, &status, primary));
             primary = tokio::time::timeout(5 * LOOK_EVERY, look).await.ok().flatten();
             if primary.is_none() {
-                status.set_replica_warning(Some(ReplicaDoubt::Unconfirmed));
+                status.set_replica_warning(Some(ReplicationRisk::Unconfirmed));
             }
             tokio::time::sleep(LOOK_EVERY).await;
         }
@@ -136,7 +136,7 @@ async fn poll_replica_state(
     let (sentinels, server) = (primary.sentinels.as_ref()?, &primary.address);
     if sentinels.has_replica_count_dropped(&info) {
         // The next question then takes seconds, in which the clean-up must already wait.
-        status.set_replica_warning(Some(ReplicaDoubt::Unconfirmed));
+        status.set_replica_warning(Some(ReplicationRisk::Unconfirmed));
     }
     let has_all = sentinels.check_write_survives_failover(server, &info).await;
     // A write in the meantime knows better.
@@ -163,6 +163,6 @@ async fn poll_replica_state(
     Some(primary)
 }
 
-pub(super) fn warning_if_info_denied(info: &ServerInfo, wait: RedisDurability) -> Option<ReplicaDoubt> {
-    (info.was_info_command_denied() && wait.replicas == 0).then_some(ReplicaDoubt::InfoRefused)
+pub(super) fn warning_if_info_denied(info: &ServerInfo, wait: RedisDurability) -> Option<ReplicationRisk> {
+    (info.was_info_command_denied() && wait.replicas == 0).then_some(ReplicationRisk::InfoRefused)
 }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use futures_util::future::BoxFuture;
 use hashlink::LruCache;
 use tailpost_config::{Pipeline, SchemaFormat, SchemaRegistry};
-use tailpost_core::receipt::SchemaStamp;
+use tailpost_core::receipt::SchemaRef;
 use tailpost_core::report::error_text::one_line_excerpt;
 use tailpost_core::status::PipelineStatus;
 
@@ -21,8 +21,8 @@ use super::{RegistryAnswerCache, RegistryClient, RegistryError};
 #[derive(Clone)]
 pub struct SchemaIdConfirmer {
     encodings: Vec<SinkEncodingRegistry>,
-    is_registered: HashMap<SchemaStamp, bool>,
-    logged_losses: LruCache<SchemaStamp, ()>,
+    is_registered: HashMap<SchemaRef, bool>,
+    logged_losses: LruCache<SchemaRef, ()>,
 }
 
 #[derive(Clone)]
@@ -60,28 +60,28 @@ impl SchemaIdConfirmer {
     /// Whether the registry of one of the pipeline's encodings has this schema under this id.
     pub fn is_still_registered<'a>(
         &'a mut self,
-        stamp: SchemaStamp,
+        schema_ref: SchemaRef,
         status: &'a PipelineStatus,
     ) -> BoxFuture<'a, Result<bool, RegistryError>> {
         Box::pin(async move {
-            if let Some(is_registered) = self.is_registered.get(&stamp) {
+            if let Some(is_registered) = self.is_registered.get(&schema_ref) {
                 return Ok(*is_registered);
             }
             let mut is_registered = false;
             for encoding in &mut self.encodings {
-                is_registered = is_registered || encoding.confirm_id_or_stop_using_it(&stamp, status).await?;
+                is_registered = is_registered || encoding.confirm_id_or_stop_using_it(&schema_ref, status).await?;
             }
-            if !is_registered && self.logged_losses.insert(stamp.clone(), ()).is_none() {
+            if !is_registered && self.logged_losses.insert(schema_ref.clone(), ()).is_none() {
                 tracing::warn!(
-                    id = stamp.id,
-                    subject = one_line_excerpt(stamp.subject.as_bytes()),
+                    id = schema_ref.id,
+                    subject = one_line_excerpt(schema_ref.subject.as_bytes()),
                     "published records have a schema id that no registry of the file's encodings confirms, so they may be \
                  unreadable, and the clean-up keeps their rows. Remedy: restore the registry with its old ids, or send \
                  the rows again with `tailpost replay --kept`, and replayed dead letters with `tailpost dlq replay \
                  --all --again`"
                 );
             }
-            self.is_registered.insert(stamp, is_registered);
+            self.is_registered.insert(schema_ref, is_registered);
             Ok(is_registered)
         })
     }
@@ -90,16 +90,18 @@ impl SchemaIdConfirmer {
 impl SinkEncodingRegistry {
     async fn confirm_id_or_stop_using_it(
         &mut self,
-        stamp: &SchemaStamp,
+        schema_ref: &SchemaRef,
         status: &PipelineStatus,
     ) -> Result<bool, RegistryError> {
         let client = self
             .client
             .take()
             .map_or_else(|| RegistryClient::new(&self.registry), Ok)?;
-        let is_registered = client.has_schema_under_id(stamp).await?;
+        let is_registered = client.has_schema_under_id(schema_ref).await?;
         if !is_registered {
-            for query in RegistryAnswerCache::shared_for_registry(&self.registry).queries_answered_with_id(stamp.id) {
+            for query in
+                RegistryAnswerCache::shared_for_registry(&self.registry).queries_answered_with_id(schema_ref.id)
+            {
                 client.refresh_answer(&query).await?;
             }
             for sink in status.sink_statuses().filter(|status| status.sink == self.sink_id) {
@@ -113,15 +115,15 @@ impl SinkEncodingRegistry {
 
 impl RegistryClient {
     /// Asks by subject first, because the user may lack the right to read by id. A soft delete leaves only the id readable.
-    async fn has_schema_under_id(&self, stamp: &SchemaStamp) -> Result<bool, RegistryError> {
-        let version = version_or_latest(stamp.version);
+    async fn has_schema_under_id(&self, schema_ref: &SchemaRef) -> Result<bool, RegistryError> {
+        let version = version_or_latest(schema_ref.version);
         let is_login_accepted = match self
-            .fetch_version(&stamp.subject, version, RegistryRequestKind::Read)
+            .fetch_version(&schema_ref.subject, version, RegistryRequestKind::Read)
             .await
         {
             Ok(Some(found))
-                if found.id == stamp.id
-                    && self.fetch_checksum_with_references(&found.schema).await? == stamp.checksum =>
+                if found.id == schema_ref.id
+                    && self.fetch_checksum_with_references(&found.schema).await? == schema_ref.checksum =>
             {
                 return Ok(true);
             }
@@ -129,22 +131,22 @@ impl RegistryClient {
             Err(RegistryError::Refused { .. }) => false,
             Err(error) => return Err(error),
         };
-        match self.fetch_checksum_by_id(stamp.id, &stamp.subject).await {
+        match self.fetch_checksum_by_id(schema_ref.id, &schema_ref.subject).await {
             Err(RegistryError::Refused { .. }) if is_login_accepted => Ok(false),
-            checksum => Ok(checksum? == Some(stamp.checksum) && self.does_a_subject_have_id(stamp).await?),
+            checksum => Ok(checksum? == Some(schema_ref.checksum) && self.does_a_subject_have_id(schema_ref).await?),
         }
     }
 
     /// An answer by id proves nothing alone, because it may come from a cache.
-    async fn does_a_subject_have_id(&self, stamp: &SchemaStamp) -> Result<bool, RegistryError> {
+    async fn does_a_subject_have_id(&self, schema_ref: &SchemaRef) -> Result<bool, RegistryError> {
         let also_deleted = RegistryRequestKind::ReadWith("deleted", "true");
         match self
-            .fetch_version(&stamp.subject, version_or_latest(stamp.version), also_deleted)
+            .fetch_version(&schema_ref.subject, version_or_latest(schema_ref.version), also_deleted)
             .await
         {
-            Ok(Some(found)) if found.id == stamp.id => Ok(true),
+            Ok(Some(found)) if found.id == schema_ref.id => Ok(true),
             Err(error @ RegistryError::Unreachable { .. }) => Err(error),
-            _ => Ok(self.is_id_listed_in_a_subject(stamp.id).await? == Some(true)),
+            _ => Ok(self.is_id_listed_in_a_subject(schema_ref.id).await? == Some(true)),
         }
     }
 }

@@ -179,7 +179,7 @@ pub struct ConfigNote {
     pub path: String,
     pub message: String,
     /// Whether a template probably gives wrong records. `check` counts such a note as a warning, and `run` logs it.
-    pub is_slip: bool,
+    pub is_lint: bool,
 }
 
 impl fmt::Display for ConfigNote {

@@ -11,18 +11,18 @@
 //! `#[inline(never)]` marks the functions that every key calls. Inlining them makes the build slower and the binary larger.
 
 pub(crate) mod description;
+mod dummy_value;
 mod section;
-mod stand_in;
 mod tagged;
 mod value;
 
 pub(crate) use description::ValueDescription;
 use description::{AllowedFormats, KeyDescription, WhenAbsent};
+pub(crate) use dummy_value::DummyValuePattern;
 pub(crate) use section::{
     BuildSettings, KeyValue, Section, SectionPart, constant_section, keys, mapping, mapping_with_alternative_key_groups,
 };
 use serde_json::{Value, json};
-pub(crate) use stand_in::DummyValuePattern;
 pub(crate) use tagged::{TypeTagKey, TypeTagVariant};
 pub(crate) use value::*;
 
@@ -59,12 +59,12 @@ impl<T: 'static> ConfigValueParser<T> {
     /// An absent key has this value, written as in a pipeline file: `8`, `true`, `"30s"`.
     pub(crate) fn with_default(self, value: impl Into<Value>) -> ConfigKey<T> {
         let value = value.into();
-        let stand_in = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
+        let dummy_value = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
         // Two names that come from different variables must stay different.
         let typed = if matches!(self.description.takes, ValueDescription::Text(_)) {
             self
         } else {
-            self.with_dummy_value(stand_in)
+            self.with_dummy_value(dummy_value)
         };
         typed.into_key(WhenAbsent::Value(value.clone()), KeyDefault::Written(value))
     }

@@ -31,7 +31,7 @@ pub(super) struct TypeDescription {
     /// Completes the message "missing key: expected ...".
     pub(super) expected: String,
     /// `None` if a plain word is a valid value, or if `takes` gives one.
-    pub(super) stand_in: Option<DummyValuePattern>,
+    pub(super) dummy_value: Option<DummyValuePattern>,
 }
 
 impl TypeDescription {
@@ -40,7 +40,7 @@ impl TypeDescription {
         Rc::new(Self {
             expected: takes.describe_in_markdown(),
             takes,
-            stand_in: None,
+            dummy_value: None,
         })
     }
 }
@@ -64,7 +64,7 @@ impl<T> ConfigValueParser<T> {
 
     /// Sets a valid whole value, for a type that does not accept a plain word. See [`DummyValuePattern`].
     pub(crate) fn with_dummy_value(mut self, pattern: impl Into<String>) -> Self {
-        Rc::make_mut(&mut self.description).stand_in = Some(DummyValuePattern(pattern.into()));
+        Rc::make_mut(&mut self.description).dummy_value = Some(DummyValuePattern(pattern.into()));
         self
     }
 }

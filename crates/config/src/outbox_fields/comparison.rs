@@ -71,11 +71,11 @@ impl OutboxFields {
         let mut problems = processor.unsuitable_column_problems(table);
         let Some(layout) = processor.layout else {
             problems.extend(processor.missing_column_problems(table, &further));
-            let slips = self.describe_slips_with_columns(table.columns.iter().map(String::as_str));
+            let lints = self.describe_lints_with_columns(table.columns.iter().map(String::as_str));
             problems.extend(
-                slips
+                lints
                     .iter()
-                    .map(|slip| table.build_column_problem(Severity::Warning, slip)),
+                    .map(|lint| table.build_column_problem(Severity::Warning, lint)),
             );
             return problems;
         };

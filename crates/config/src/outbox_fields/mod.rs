@@ -8,11 +8,11 @@ use tailpost_core::row::{NameCase, Table};
 use tailpost_core::time::time_format::TimeFormat;
 
 use self::referenced::{InspectedFields, ReferencedField};
+use super::lints::WrittenTemplate;
 use super::pipeline::{
     AuditConfig, CleanupConfig, EventIdField, ProcessorConfig, SinkConfig, SourceConfig, TableLayout,
     column_names_match_loosely,
 };
-use super::slips::WrittenTemplate;
 use super::syntax::pattern::OutboxPattern;
 
 /// The fields that each outbox processor reads, in the order of the pipeline file.
@@ -130,21 +130,21 @@ impl OutboxFields {
     }
 
     /// The slips in templates that only a table's columns show. Each text follows the table's name.
-    pub fn describe_slips_with_columns<'c>(&'c self, columns: impl Iterator<Item = &'c str>) -> Vec<String> {
+    pub fn describe_lints_with_columns<'c>(&'c self, columns: impl Iterator<Item = &'c str>) -> Vec<String> {
         let named = self.field_names();
         let all = Vec::from_iter(columns.chain(named.iter().copied()));
         let unsuspected = self
             .templates
             .iter()
-            .filter(|template| template.describe_slip(&named).is_none());
-        let slips = unsuspected.filter_map(|template| {
-            let slip = template.describe_slip(&all)?;
+            .filter(|template| template.describe_lint(&named).is_none());
+        let lints = unsuspected.filter_map(|template| {
+            let lint = template.describe_lint(&all)?;
             Some(format!(
-                "has a column that `{}` names but does not read: {slip}",
+                "has a column that `{}` names but does not read: {lint}",
                 template.path
             ))
         });
-        slips.collect()
+        lints.collect()
     }
 
     /// The first outbox processor that handles the table.

@@ -76,7 +76,7 @@ pub(super) fn backoff_section(base_delay: &str, max_delay: &str, jitter: [f64; 2
 fn jitter_parser() -> ConfigValueParser<(f64, f64)> {
     let factors = list("two numbers", number(f64::MIN_POSITIVE..=10.0)).with_documented_length(2..=2);
     factors.and_then(|reader, field, factors| match factors[..] {
-        [least, largest] if least <= largest => Ok((least, largest)),
+        [min, largest] if min <= largest => Ok((min, largest)),
         _ => {
             let found = factors.iter().map(f64::to_string).collect::<Vec<_>>().join(", ");
             let expected = "two factors, the smaller one first, such as [0.5, 1.0]";

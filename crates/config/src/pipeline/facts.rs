@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use super::processors::order::InspectingProcessor;
 use super::sink::WrittenEncoding;
+use crate::lints::WrittenTemplate;
 use crate::pipeline::{BackfillConfig, OnUpdate, SchemaRegistry, SinkConfig};
 use crate::reader::{KeyLocation, ReadResult};
-use crate::slips::WrittenTemplate;
 use crate::syntax::pattern::OutboxPattern;
 
 /// The facts about the keys that were read so far. They are recorded even if other keys are invalid.

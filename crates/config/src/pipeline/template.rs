@@ -4,8 +4,8 @@ use crate::error::FileProblem;
 use crate::error::suggest::closest_match;
 use crate::error::text::describe_value;
 use crate::key::{ConfigValueParser, ValueDescription, describe_text_format, validated_text};
+use crate::lints::WrittenTemplate;
 use crate::reader::{ConfigField, ConfigReader, ReadResult};
-use crate::slips::WrittenTemplate;
 use crate::syntax::placeholder;
 use crate::syntax::placeholder::{TextSegment, is_in_capitals};
 use crate::syntax::template::{SOURCE_FACTS, Template, TemplateError, TemplatePart, is_env_or_file_placeholder};
@@ -20,7 +20,7 @@ pub(super) fn template_parser() -> ConfigValueParser<Template> {
 fn read_template(reader: &mut ConfigReader<'_>, field: &ConfigField<'_>) -> ReadResult<Template> {
     let source = reader.read_unexpanded_text(field)?;
     let templates = &mut reader.facts.templates;
-    // A value with a missing variable is read once for each stand-in.
+    // A value with a missing variable is read once for each dummy value.
     if templates.last().is_none_or(|(_, last)| last.path != field.path) {
         let (path, text) = (field.path.clone(), source.to_owned());
         templates.push((field.key, WrittenTemplate { path, text }));

@@ -168,7 +168,7 @@ pub(crate) struct ConfigReader<'e> {
     pub(crate) notes: Vec<UnlocatedFinding<String>>,
     pub(crate) facts: CrossKeyCheckState,
     /// The text for missing variables and files, while a value is being read with one.
-    pub(crate) stand_in: Option<DummyValuePattern>,
+    pub(crate) dummy_value: Option<DummyValuePattern>,
 }
 
 impl<'e> ConfigReader<'e> {
@@ -180,7 +180,7 @@ impl<'e> ConfigReader<'e> {
             violations: Vec::new(),
             notes: Vec::new(),
             facts: CrossKeyCheckState::default(),
-            stand_in: None,
+            dummy_value: None,
         }
     }
 

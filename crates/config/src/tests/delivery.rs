@@ -102,10 +102,10 @@ fn dead_letter_webhook_settings_are_read_and_validated() {
         ))
     };
     let notify = |text: &str| loaded(&with(text)).pipeline.dead_letter.unwrap().notify.unwrap();
-    let least = notify("{webhook: 'https://hooks.example/T0/secret'}");
-    assert_eq!(least.webhook.expose_secret(), "https://hooks.example/T0/secret");
-    assert_eq!((least.headers.len(), least.interval), (0, Duration::from_secs(60)));
-    assert!(!format!("{least:?}").contains("T0"));
+    let min = notify("{webhook: 'https://hooks.example/T0/secret'}");
+    assert_eq!(min.webhook.expose_secret(), "https://hooks.example/T0/secret");
+    assert_eq!((min.headers.len(), min.interval), (0, Duration::from_secs(60)));
+    assert!(!format!("{min:?}").contains("T0"));
     let full = notify("{webhook: \"${HOOK:-http://h/x}\", headers: {X-Token: t}, interval: 5m}");
     assert_eq!(full.webhook.expose_secret(), "http://h/x");
     assert_eq!(

@@ -9,6 +9,7 @@ mod envelope;
 mod expansion;
 mod files;
 mod kafka_login;
+mod lints;
 mod logins;
 mod mongodb;
 mod mysql;
@@ -19,7 +20,6 @@ mod rules;
 mod secrets;
 mod several_sinks;
 mod sinks;
-mod slips;
 mod transactions;
 mod violations;
 

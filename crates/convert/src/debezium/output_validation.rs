@@ -72,7 +72,7 @@ mod tests {
         let found: Vec<(OptionOutcome, &str)> = report
             .entries()
             .iter()
-            .map(|entry| (entry.fate, entry.option.as_str()))
+            .map(|entry| (entry.outcome, entry.option.as_str()))
             .collect();
         let expected = [
             (OptionOutcome::Taken, "name"),

@@ -304,13 +304,13 @@ pub(super) fn report_remaining_options(conversion: &mut ConversionState) {
             Some(beginning) => name.starts_with(beginning),
             None => name == **pattern,
         };
-        if let Some((fate, text)) = classify_option_by_value(conversion, &name, &given) {
-            conversion.report.add(fate, given.option, text);
+        if let Some((outcome, text)) = classify_option_by_value(conversion, &name, &given) {
+            conversion.report.add(outcome, given.option, text);
             continue;
         }
-        if let Some((_, why, fate, text)) = OF_TABLES.iter().find(|(names, ..)| names.iter().any(fits)) {
+        if let Some((_, why, outcome, text)) = OF_TABLES.iter().find(|(names, ..)| names.iter().any(fits)) {
             if conversion.has_ordinary {
-                conversion.report.add(*fate, given.option, *text);
+                conversion.report.add(*outcome, given.option, *text);
             } else {
                 conversion.report_not_needed(&given.option, why);
             }
@@ -427,7 +427,7 @@ mod tests {
     use crate::report::ConversionReport;
 
     /// How the converter treats an option, depending on whether there are ordinary tables and placed columns.
-    fn fate(name: &str, value: &str, has_ordinary: bool, has_placed: bool) -> OptionOutcome {
+    fn outcome(name: &str, value: &str, has_ordinary: bool, has_placed: bool) -> OptionOutcome {
         let mut settings = ConnectorOptions::default();
         settings.insert(name, name, value);
         let mut conversion = ConversionState {
@@ -442,7 +442,7 @@ mod tests {
         let [entry] = conversion.report.entries() else {
             panic!("{name}: {}", conversion.report);
         };
-        entry.fate
+        entry.outcome
     }
 
     #[test]
@@ -463,11 +463,11 @@ mod tests {
             ("unavailable.value.placeholder", "x", OptionOutcome::Different),
         ];
         for (name, value, expected) in cases {
-            assert_eq!(fate(name, value, true, false), expected, "{name}");
-            assert_eq!(fate(name, value, false, false), OptionOutcome::NotNeeded, "{name}");
+            assert_eq!(outcome(name, value, true, false), expected, "{name}");
+            assert_eq!(outcome(name, value, false, false), OptionOutcome::NotNeeded, "{name}");
         }
         assert_eq!(
-            fate("money.fraction.digits", "3", false, true),
+            outcome("money.fraction.digits", "3", false, true),
             OptionOutcome::Different
         );
     }
@@ -496,7 +496,7 @@ mod tests {
             ("colour", "blue", OptionOutcome::Unknown),
         ];
         for (name, value, expected) in cases {
-            assert_eq!(fate(name, value, false, false), expected, "{name}={value}");
+            assert_eq!(outcome(name, value, false, false), expected, "{name}={value}");
         }
     }
 }

@@ -272,7 +272,7 @@ mod tests {
     }
 
     #[test]
-    fn debeziums_image_defaults_to_json_and_each_doubt_about_that_is_a_step() {
+    fn debeziums_image_defaults_to_json_and_each_risk_about_that_is_a_step() {
         let text = "connector.class=PostgresConnector\nplugin.name=pgoutput\ntransforms=o\n\
                     transforms.o.type=io.debezium.transforms.outbox.EventRouter";
         for (worker, step) in [
@@ -294,7 +294,7 @@ mod tests {
             let converted = convert(Connector { text, worker }).unwrap();
             assert!(converted.pipeline.contains("key_schema: derived"), "{worker:?}");
             let mut entries = converted.report.entries().iter();
-            let first_step = entries.find(|entry| entry.fate == crate::report::OptionOutcome::BeforeStart);
+            let first_step = entries.find(|entry| entry.outcome == crate::report::OptionOutcome::BeforeStart);
             assert_eq!(first_step.map(|entry| entry.option.as_str()), step);
         }
     }

@@ -28,8 +28,8 @@ pub struct BackfillPosition {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub total: Option<u64>,
     /// The number of those rows that certainly do not come from the log instead.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub least: Option<u64>,
+    #[serde(rename = "least", default, skip_serializing_if = "Option::is_none")]
+    pub min: Option<u64>,
     /// The number of rows that a snapshot counted and did not read. The backfill halts until an operator acts.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unread: Option<u64>,
@@ -191,7 +191,7 @@ impl BackfillPosition {
             after: None,
             rows: 0,
             total: None,
-            least: None,
+            min: None,
             unread: None,
             choice: None,
             scope: None,

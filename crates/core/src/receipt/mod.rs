@@ -1,13 +1,13 @@
 //! The evidence that one outbox row was delivered. The clean-up deletes no row without it.
 
-mod schema_stamp;
+mod schema_ref;
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-pub use schema_stamp::{SchemaStamp, SchemaStamps};
+pub use schema_ref::{SchemaRef, SchemaRefs};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 use smallvec::SmallVec;
@@ -16,7 +16,7 @@ use crate::row::CellValue;
 
 /// An outbox table, and the columns that a [`RowFingerprint`] is made of.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct PrintedTable {
+pub struct FingerprintedTable {
     /// The table, as `schema.table`.
     pub name: String,
     pub key: Vec<String>,
@@ -110,18 +110,18 @@ pub struct RowTimes {
 /// Travels with a row's event to the sinks. Each sink signs it when its target has acknowledged the record.
 #[derive(Debug)]
 pub struct DeliveryReceipt {
-    pub table: Arc<PrintedTable>,
-    pub print: RowFingerprint,
+    pub table: Arc<FingerprintedTable>,
+    pub fingerprint: RowFingerprint,
     pub times: RowTimes,
     pub signatures: AtomicUsize,
     /// The ids of the sinks that have made a dead letter of the row's event.
     pub refused_by: Mutex<Vec<String>>,
-    pub schema_stamps: Mutex<SchemaStamps>,
+    pub schema_refs: Mutex<SchemaRefs>,
 }
 
 impl DeliveryReceipt {
-    pub fn lock_schema_stamps(&self) -> MutexGuard<'_, SchemaStamps> {
-        self.schema_stamps.lock().unwrap_or_else(PoisonError::into_inner)
+    pub fn lock_schema_refs(&self) -> MutexGuard<'_, SchemaRefs> {
+        self.schema_refs.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub fn lock_refusing_sinks(&self) -> MutexGuard<'_, Vec<String>> {
@@ -145,9 +145,9 @@ mod tests {
         #[test]
         fn the_row_checksum_is_the_crc32_of_its_zero_terminated_cells(cells in vec(vec(any::<u8>(), 0..1500), 1..5)) {
             let values: Vec<_> = cells.iter().map(|cell| CellValue::Bytes(cell.clone().into())).collect();
-            let print = RowFingerprint::new(&values, &[], &Vec::from_iter(0..cells.len())).unwrap();
+            let fingerprint = RowFingerprint::new(&values, &[], &Vec::from_iter(0..cells.len())).unwrap();
             let expected = crc32fast::hash(&[cells.join(&0), vec![0]].concat());
-            prop_assert_eq!(print.checksum_and_key().0, expected.to_be_bytes());
+            prop_assert_eq!(fingerprint.checksum_and_key().0, expected.to_be_bytes());
         }
     }
 }

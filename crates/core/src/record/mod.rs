@@ -34,7 +34,7 @@ pub struct Record {
     /// The record's timestamp, in milliseconds since 1970 (UTC).
     pub timestamp_ms: i64,
     /// Metadata about the event; `None` unless the sink or the pipeline needs it.
-    pub about: Option<Box<EventMetadata>>,
+    pub metadata: Option<Box<EventMetadata>>,
     /// `None` unless the sink's encoding applies to the record.
     pub encoded_from: Option<Box<ReencodingData>>,
 }

@@ -28,7 +28,7 @@ pub struct ListedEvent {
     pub event_type: String,
     /// The topic, or the server of an HTTP sink.
     pub target: String,
-    pub fate: RecordOutcome,
+    pub outcome: RecordOutcome,
     /// False until the target has acknowledged the record or the dead letter.
     pub is_settled: bool,
     /// Confidential.

@@ -37,7 +37,7 @@ pub use self::access::RequiredAccess;
 pub use self::snapshot::{SinkSnapshot, StatusSnapshot};
 pub use self::stall::SourceEvidence;
 pub use self::stored_counts::{DeadLetterCounts, KeptRows, OutboxSize};
-pub use self::target_loss::{AcknowledgedWrites, ReplicaDoubt, TargetLoss, TargetLossState, TargetLossStore};
+pub use self::target_loss::{AcknowledgedWrites, ReplicationRisk, TargetLoss, TargetLossState, TargetLossStore};
 pub use self::totals::Totals;
 pub use self::waiting::{BusyKey, FailedAttempts, GiveUpRefusal, OldestEvent, PlannedGiveUp, WaitingEvent};
 use crate::batch::LogBatch;
@@ -115,7 +115,7 @@ pub struct StatusFields {
     uncopied_writes: Option<AcknowledgedWrites>,
     replicated_writes: Option<AcknowledgedWrites>,
     loss_store: Option<std::sync::Weak<dyn TargetLossStore>>,
-    replica_doubt: Option<ReplicaDoubt>,
+    replication_risk: Option<ReplicationRisk>,
     /// When all replicas were last seen to have every write.
     replicas_complete_at: Option<jiff::Timestamp>,
     /// How many producers a Kafka sink uses.
@@ -282,7 +282,7 @@ impl PipelineStatus {
                 uncopied_writes: None,
                 replicated_writes: None,
                 loss_store: None,
-                replica_doubt: None,
+                replication_risk: None,
                 replicas_complete_at: None,
                 producers: None,
                 checkpoint_trouble: None,

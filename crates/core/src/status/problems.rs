@@ -15,9 +15,9 @@ impl PipelineStatus {
         if let Some(trouble) = &trouble {
             inner.set_last_error(trouble);
         }
-        let news = inner.sink_trouble != trouble;
+        let has_changed = inner.sink_trouble != trouble;
         inner.sink_trouble = trouble;
-        news
+        has_changed
     }
 
     /// Sets or clears a risk that does not keep the sink from working. Returns true if it has changed.
@@ -70,9 +70,9 @@ impl PipelineStatus {
         if let Some(trouble) = &trouble {
             inner.set_last_error(trouble);
         }
-        let news = inner.audit_trouble != trouble;
+        let has_changed = inner.audit_trouble != trouble;
         inner.audit_trouble = trouble;
-        news
+        has_changed
     }
 
     /// Sets or clears the schema registry's current problem. Returns true if a problem has just begun or ended.
@@ -81,8 +81,8 @@ impl PipelineStatus {
         if let Some(trouble) = &trouble {
             inner.set_last_error(trouble);
         }
-        let news = inner.registry_trouble.is_some() != trouble.is_some();
+        let has_changed = inner.registry_trouble.is_some() != trouble.is_some();
         inner.registry_trouble = trouble;
-        news
+        has_changed
     }
 }

@@ -132,9 +132,9 @@ impl SourceStatus {
         if let Some(trouble) = &trouble {
             inner.set_last_error(trouble);
         }
-        let news = inner.source_trouble != trouble;
+        let has_changed = inner.source_trouble != trouble;
         inner.source_trouble = trouble;
-        news
+        has_changed
     }
 
     /// Shows a problem as the last error, without making the pipeline not ready.

@@ -22,7 +22,7 @@ pub struct AcknowledgedWrites {
 
 /// Why it is unknown whether the replicas have the acknowledged writes.
 #[derive(Debug, Clone, Copy)]
-pub enum ReplicaDoubt {
+pub enum ReplicationRisk {
     NotAskedYet,
     InfoRefused,
     /// A server does not answer, a replica is away or catches up, or a fail-over is under way.
@@ -68,20 +68,20 @@ impl StatusFields {
     }
 
     fn describe_failover_risk(&self) -> Option<&'static str> {
-        match (&self.uncopied_writes, self.replica_doubt) {
+        match (&self.uncopied_writes, self.replication_risk) {
             (Some(_), _) => Some(
                 "a replica lacks acknowledged events. Remedy: start that replica; if it is gone for good, run \
                  `SENTINEL RESET` on each sentinel",
             ),
-            (None, Some(ReplicaDoubt::InfoRefused)) => Some(
+            (None, Some(ReplicationRisk::InfoRefused)) => Some(
                 "Redis does not say which replicas have the events. Remedy: allow the user `+info +wait` on every \
                  server",
             ),
-            (None, Some(ReplicaDoubt::Unconfirmed)) => Some(
+            (None, Some(ReplicationRisk::Unconfirmed)) => Some(
                 "the sentinels do not confirm that all replicas have the events. Remedy: start the sentinels and \
                  servers, and let each replica catch up",
             ),
-            (None, None | Some(ReplicaDoubt::NotAskedYet)) => None,
+            (None, None | Some(ReplicationRisk::NotAskedYet)) => None,
         }
     }
 }
@@ -199,8 +199,8 @@ impl PipelineStatus {
         update(&mut self.lock_fields().uncopied_writes)
     }
 
-    pub fn set_replica_warning(&self, doubt: Option<ReplicaDoubt>) {
-        self.lock_fields().replica_doubt = doubt;
+    pub fn set_replica_warning(&self, risk: Option<ReplicationRisk>) {
+        self.lock_fields().replication_risk = risk;
     }
 
     /// Notes that all replicas have every acknowledged write.
@@ -215,7 +215,7 @@ impl PipelineStatus {
     pub fn must_keep_delivered_rows(&self) -> bool {
         self.sink_statuses().filter(|status| status.required).any(|status| {
             let fields = status.lock_fields();
-            fields.uncopied_writes.is_some() || fields.replica_doubt.is_some()
+            fields.uncopied_writes.is_some() || fields.replication_risk.is_some()
         })
     }
 

@@ -201,8 +201,8 @@ impl Sink for AnySink {
                 return Ok(());
             };
             // Ids begin again after a reset, and a TRUNCATE may leave no trace. So each record has a scope of its own.
-            if let Some(about) = &mut record.about {
-                about.id_scope = Some(format!("dev-{:016x}", rand::random::<u64>()).into());
+            if let Some(metadata) = &mut record.metadata {
+                metadata.id_scope = Some(format!("dev-{:016x}", rand::random::<u64>()).into());
             }
         }
         match (outgoing, &self.dead_letter_store) {

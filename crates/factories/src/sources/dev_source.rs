@@ -61,7 +61,7 @@ impl DevSource {
             result.map_err(|error| match error.fault() {
                 fault if fault.action != RecoveryAction::Halt => error,
                 fault if fault.is_setup => SourceError::Awaited(error.describe_without_flags().to_string()),
-                _ if error.ways_out().preferred_flag().is_none() => error,
+                _ if error.remedies().preferred_flag().is_none() => error,
                 // `--dev` takes no flag that passes a gap.
                 _ => SourceError::Explained {
                     text: error.describe_without_flags().to_string(),
@@ -194,7 +194,7 @@ impl DevSource {
         let evidence = OwnershipEvidence {
             identity: &PipelineIdentity::for_temporary_reader(self.pipeline.name.clone(), &self.pipeline),
             saved: None,
-            marks: &[],
+            traces: &[],
             neighbours: &[],
         };
         let found = super::of(&self.pipeline.source)

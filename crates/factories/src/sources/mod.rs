@@ -24,7 +24,7 @@ use tailpost_core::status::PipelineStatus;
 use tailpost_source::contract::{
     DatabaseDiscovery, LogPositions, OutboxSizes, Removal, SetupCheck, Source, TemporaryReaders, TestEvents,
 };
-use tailpost_source::{PositionOrMarks, SourceError};
+use tailpost_source::{PositionOrTraces, SourceError};
 use tailpost_source_mongodb::MongodbSource;
 use tailpost_source_mongodb::discovery::MongodbDiscovery;
 use tailpost_source_mysql::MysqlSource;
@@ -106,7 +106,7 @@ pub fn open_row_sampler(config: &SourceConfig) -> BoxFuture<'_, Result<Box<dyn R
 /// `beginning` is `None` if the checkpoint could not be read.
 pub fn check_rows<'a>(
     pipeline: &'a Pipeline,
-    beginning: Option<&'a PositionOrMarks>,
+    beginning: Option<&'a PositionOrTraces>,
     findings: &'a mut Vec<Finding>,
 ) -> BoxFuture<'a, ()> {
     Box::pin(async move {

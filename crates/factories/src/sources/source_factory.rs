@@ -101,7 +101,7 @@ impl SourceFactory {
             }
             let is_overtaken = may_be_stale && error.fault().may_be_overtaken;
             if has_tried_to_pass || is_overtaken || log.batches.is_closed() {
-                return Err(self.identity.explain_ways_out(error));
+                return Err(self.identity.explain_remedies(error));
             }
             if error.fault().shows_only_in_stream {
                 refused = Some(error.to_string());

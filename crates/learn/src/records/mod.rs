@@ -96,8 +96,8 @@ pub fn learn_record_settings(
             unsent: trial.settings.unsent_columns.as_deref().unwrap_or_default(),
         };
         remarks
-            .doubts
-            .extend(refutation.list_doubts(std::mem::take(&mut trial.unproved)));
+            .warnings
+            .extend(refutation.list_warnings(std::mem::take(&mut trial.unproved)));
     }
     trial.report(&given, &mut remarks);
     (trial.settings, remarks)
@@ -119,7 +119,7 @@ fn adopt_partitioner(sample: &PollerSample, sink: &mut YamlMapping, remarks: &mu
         "keeps the topic's keys in their partitions",
     );
     if fitting.len() > 1 {
-        remarks.doubts.push(format!(
+        remarks.warnings.push(format!(
             "The topic has too few keys to tell {} apart. Name your poller's with `?partitioner=NAME` after --to.",
             quoted_list(fitting.iter().map(|(name, _)| name))
         ));
@@ -130,7 +130,7 @@ pub fn warn_of_refused_rows(pipeline: &Pipeline, rows: &[ChangeEvent], remarks: 
     let errors = Vec::from_iter(rows.iter().filter_map(|row| build_record(pipeline, row)?.err()));
     if let Some(error) = errors.first() {
         let (refused, all) = (errors.len(), rows.len());
-        remarks.doubts.push(format!(
+        remarks.warnings.push(format!(
             "This file makes dead letters of {refused} of the {rows}: {}.",
             error.problem,
             rows = count_of(all, "newest rows")

@@ -241,10 +241,10 @@ impl<'a> SampledPart<'a> {
 
 /// `None` unless four of five comparisons succeed. A comparison is `None` if both sides are empty.
 pub(super) fn count_few_mismatches(comparisons: impl ExactSizeIterator<Item = Option<bool>>) -> Option<usize> {
-    let (most, mut same, mut different) = (comparisons.len() / 5, 0, 0);
+    let (max, mut same, mut different) = (comparisons.len() / 5, 0, 0);
     for is_same in comparisons.flatten() {
         (same, different) = (same + usize::from(is_same), different + usize::from(!is_same));
-        if different > most {
+        if different > max {
             return None;
         }
     }

@@ -48,7 +48,7 @@ pub(super) struct Proposal {
     /// Whether the proposal is better than the file even if it removes no difference.
     pub(super) wins_tie: bool,
     /// Sentences for the `Unsure` line. `init` prints them if the value still differs with this proposal.
-    pub(super) doubts: Vec<String>,
+    pub(super) warnings: Vec<String>,
     /// Phrases for the `Unsure` line. Each names a guess that the sample cannot prove, such as "the header `app` is a constant".
     pub(super) unproved: Vec<String>,
 }

@@ -25,29 +25,29 @@ pub(super) struct Refutation<'a> {
 
 impl Refutation<'_> {
     /// `unproved` has the claims of the adopted proposals.
-    pub(super) fn list_doubts(&self, mut unproved: Vec<String>) -> Vec<String> {
+    pub(super) fn list_warnings(&self, mut unproved: Vec<String>) -> Vec<String> {
         let pairs = self.sample.pairs.len();
-        let mut doubts = Vec::from_iter(self.sample.has_few_pairs().then(|| {
+        let mut warnings = Vec::from_iter(self.sample.has_few_pairs().then(|| {
             format!(
                 "Only {pairs} of the rows have a record, which is too few to prove topic, key, headers and value. Compare more \
                  with `tailpost verify --follow`."
             )
         }));
-        unproved.extend(self.doubt_key());
-        unproved.extend(self.doubt_headers());
-        unproved.extend(self.doubt_unset_columns());
+        unproved.extend(self.warn_of_key());
+        unproved.extend(self.warn_of_headers());
+        unproved.extend(self.warn_of_unset_columns());
         if !unproved.is_empty() {
-            doubts.push(format!(
+            warnings.push(format!(
                 "These parts never varied in the compared records, so check them in your poller's code. In this file, {}.",
                 unproved.join("; ")
             ));
         }
-        doubts.extend(self.doubt_new_rows());
-        doubts.extend(self.doubt_partitions_without_key());
-        doubts
+        warnings.extend(self.warn_of_new_rows());
+        warnings.extend(self.warn_of_partitions_without_key());
+        warnings
     }
 
-    fn doubt_key(&self) -> Option<String> {
+    fn warn_of_key(&self) -> Option<String> {
         let key = self.examples.part("key", |record| record.key.clone());
         let claim = match key.is_constant().then_some(&key.wanted[0])? {
             Some(_) => "the key is a guess",
@@ -58,7 +58,7 @@ impl Refutation<'_> {
     }
 
     /// Some clients hash a value that they do not send as the key.
-    fn doubt_partitions_without_key(&self) -> Option<String> {
+    fn warn_of_partitions_without_key(&self) -> Option<String> {
         let records = &self.examples.records;
         let part = self
             .examples
@@ -91,7 +91,7 @@ impl Refutation<'_> {
     }
 
     /// The headers that no paired record has, but either the file or the other records.
-    fn doubt_headers(&self) -> Vec<String> {
+    fn warn_of_headers(&self) -> Vec<String> {
         let outboxes = || self.pipeline.processors.iter().filter_map(ProcessorConfig::as_outbox);
         let in_file = Vec::from_iter(
             outboxes()
@@ -112,7 +112,7 @@ impl Refutation<'_> {
     }
 
     /// The poller may use such a column once it has a value.
-    fn doubt_unset_columns(&self) -> impl Iterator<Item = String> {
+    fn warn_of_unset_columns(&self) -> impl Iterator<Item = String> {
         let unset = self.table.columns.iter().filter(|column| {
             let is_unused = self.unsent.contains(&column.name)
                 || [EventField::Key, EventField::Topic]
@@ -127,7 +127,7 @@ impl Refutation<'_> {
     }
 
     /// A rare kind of event may lack the field that gave each paired record its key or a header.
-    fn doubt_new_rows(&self) -> Option<String> {
+    fn warn_of_new_rows(&self) -> Option<String> {
         let build = |row: usize| build_record(self.pipeline, &self.sample.rows[row])?.ok();
         let paired = build(self.sample.pairs.first()?.row)?;
         let unpaired = (0..self.sample.rows.len()).filter(|row| !self.sample.has_record(*row));

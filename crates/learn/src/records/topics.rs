@@ -101,7 +101,7 @@ pub fn warn_of_listed_topics(
         return;
     }
     if processor.contains_key("route") {
-        remarks.doubts.push(
+        remarks.warnings.push(
             "The `route` knows only the values of the newest rows, and another value makes a dead letter. Add each rare value \
              to `route.regex`, and to the `regex` of its topic.".to_owned(),
         );
@@ -114,7 +114,7 @@ pub fn warn_of_listed_topics(
             .filter(|topic| !used.iter().any(|used| **used == ***topic)),
     );
     if !unused.is_empty() {
-        remarks.doubts.push(format!(
+        remarks.warnings.push(format!(
             "This file sends none of the newest rows to {unused}, because the records do not show which events go there. Give \
              --topic a template, or write a `route`."
         ));

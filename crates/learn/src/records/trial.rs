@@ -29,8 +29,8 @@ pub(super) struct Trial<'a> {
     pub(super) pipeline: Pipeline,
     /// For each pair.
     differences: Vec<Vec<RecordDifference>>,
-    /// The doubts of the adopted proposals. All are about the value.
-    doubts: Vec<String>,
+    /// The warnings of the adopted proposals. All are about the value.
+    warnings: Vec<String>,
     /// The claims of the adopted proposals that the pairs cannot show.
     pub(super) unproved: Vec<String>,
 }
@@ -75,7 +75,7 @@ impl<'a> Trial<'a> {
             load,
             settings,
             pipeline,
-            doubts: Vec::new(),
+            warnings: Vec::new(),
             unproved: Vec::new(),
         })
     }
@@ -162,7 +162,7 @@ impl<'a> Trial<'a> {
             && let Some(differences) = compare_pairs(self.sample, &pipeline).filter(|found| distance(found) < bar)
         {
             (self.settings, self.pipeline, self.differences) = (settings, pipeline, differences);
-            self.doubts.extend(proposal.doubts);
+            self.warnings.extend(proposal.warnings);
             self.unproved.extend(proposal.unproved);
         }
     }
@@ -198,14 +198,14 @@ impl<'a> Trial<'a> {
                 RecordPart::Record => {}
                 RecordPart::Partition if moved.is_some() || self.differs_in(RecordPart::Key) => {}
                 _ if is_only_spelling || given.contains(&kind.part) => remarks.notes.push(text + "."),
-                RecordPart::Value if !self.doubts.is_empty() => {
-                    remarks.doubts.push(format!("{text}. {}", self.doubts.join(" ")));
+                RecordPart::Value if !self.warnings.is_empty() => {
+                    remarks.warnings.push(format!("{text}. {}", self.warnings.join(" ")));
                 }
-                _ => remarks.doubts.push(format!("{text}. Remedy: {}.", kind.remedy)),
+                _ => remarks.warnings.push(format!("{text}. Remedy: {}.", kind.remedy)),
             }
         }
         if let Some(text) = moved {
-            remarks.doubts.push(format!("In Kafka, {text}."));
+            remarks.warnings.push(format!("In Kafka, {text}."));
         }
     }
 

@@ -99,7 +99,7 @@ impl WrapperSearch<'_> {
         let has_only_strings = !values.iter().any(|value| matches!(value, SampledValue::Json(..)));
         if let Some((field, is_string)) = find_whole_field(part, values, has_only_strings) {
             if !is_optional && field.values.iter().any(|value| matches!(value, SampledValue::Absent)) {
-                self.proposal.doubts.push(format!(
+                self.proposal.warnings.push(format!(
                     "The value's member `{name}` is null if a row lacks `{}`.",
                     field.path
                 ));
@@ -121,7 +121,7 @@ impl WrapperSearch<'_> {
         }
         if let Some((template, used)) = part.find_time(SENDING_SECONDS) {
             let path = &used[0].path;
-            self.proposal.doubts.push(match part.find_time(1) {
+            self.proposal.warnings.push(match part.find_time(1) {
                 Some(_) => format!(
                     "The value's member `{name}` has the time of `{path}`, which tailpost writes in UTC and with a Z, as in \
                      2026-01-02T03:04:05.6Z."
@@ -178,7 +178,7 @@ impl WrapperSearch<'_> {
                         "the value has no member `{name}`, but other records of the topic have it"
                     ))
                 }
-                None => self.proposal.doubts.push(format!(
+                None => self.proposal.warnings.push(format!(
                     "No column has the value's member `{name}`, so `payload_template` leaves it out."
                 )),
             }

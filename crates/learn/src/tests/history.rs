@@ -35,10 +35,10 @@ pub(super) struct History {
 
 pub(super) struct Learnt {
     pub(super) pipeline: Pipeline,
-    pub(super) doubts_of_records: String,
+    pub(super) warnings_of_records: String,
     /// The ids that the first start sends; `None` if `init` would ask for `--backfill`.
     pub(super) backfill: Option<Vec<i64>>,
-    pub(super) doubts_of_backfill: String,
+    pub(super) warnings_of_backfill: String,
 }
 
 impl History {
@@ -167,9 +167,9 @@ impl History {
             .map(|choice| search.describe_choice(choice, &self.count_rows(&choice.condition)));
         Learnt {
             pipeline: load(&settings),
-            doubts_of_records: remarks.doubts.join("\n"),
+            warnings_of_records: remarks.warnings.join("\n"),
             backfill: choice.map(|choice| self.select_ids(&choice.condition)),
-            doubts_of_backfill: said.unwrap_or_default().doubts.join("\n"),
+            warnings_of_backfill: said.unwrap_or_default().warnings.join("\n"),
         }
     }
 

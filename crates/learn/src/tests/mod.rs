@@ -53,13 +53,13 @@ fn list_wrong_parts(history: &History, learnt: &Learnt, random: &mut StdRng) -> 
 }
 
 #[test]
-fn a_plain_poller_with_a_varied_history_is_learnt_without_a_doubt() {
+fn a_plain_poller_with_a_varied_history_is_learnt_without_a_warning() {
     for seed in 0..100 {
         let random = &mut StdRng::seed_from_u64(seed);
         let history = History::random(true, random);
         let (learnt, case) = (history.learn(), format!("seed {seed}: {:?}", history.poller));
         assert_eq!(
-            [&learnt.doubts_of_records, &learnt.doubts_of_backfill],
+            [&learnt.warnings_of_records, &learnt.warnings_of_backfill],
             ["", ""],
             "{case}"
         );
@@ -69,18 +69,18 @@ fn a_plain_poller_with_a_varied_history_is_learnt_without_a_doubt() {
 }
 
 #[test]
-fn after_a_skewed_history_each_part_is_the_pollers_or_a_doubt_names_it() {
+fn after_a_skewed_history_each_part_is_the_pollers_or_a_warning_names_it() {
     for seed in 0..400 {
         let random = &mut StdRng::seed_from_u64(seed);
         let history = History::random(false, random);
         let learnt = history.learn();
-        let (doubts, of_backfill) = (&learnt.doubts_of_records, &learnt.doubts_of_backfill);
-        let case = format!("seed {seed}: {:?}\n{doubts}\n{of_backfill}", history.poller);
+        let (warnings, of_backfill) = (&learnt.warnings_of_records, &learnt.warnings_of_backfill);
+        let case = format!("seed {seed}: {:?}\n{warnings}\n{of_backfill}", history.poller);
         for part in list_wrong_parts(&history, &learnt, random) {
             // A part that no record has shown can only be named by its column.
             let is_named_by_column =
-                (part.ends_with("`causeId`") || part.ends_with("`parent`")) && doubts.contains("`cause`");
-            assert!(doubts.contains(&part) || is_named_by_column, "{part} in {case}");
+                (part.ends_with("`causeId`") || part.ends_with("`parent`")) && warnings.contains("`cause`");
+            assert!(warnings.contains(&part) || is_named_by_column, "{part} in {case}");
         }
         let backfill = learnt.backfill.unwrap_or_else(|| panic!("no condition in {case}"));
         assert!(backfill.ends_with(&history.waiting), "a waiting row is lost in {case}");
@@ -99,6 +99,9 @@ fn after_a_skewed_history_each_part_is_the_pollers_or_a_doubt_names_it() {
 fn a_column_that_chooses_the_partition_of_records_without_a_key_is_named() {
     let mut history = History::random(true, &mut StdRng::seed_from_u64(1));
     (history.poller.key, history.poller.hides_key) = (poller::KEYS[1], true);
-    let doubts = history.learn().doubts_of_records;
-    assert!(doubts.contains("`aggregate_id` chooses their partition"), "{doubts}");
+    let warnings = history.learn().warnings_of_records;
+    assert!(
+        warnings.contains("`aggregate_id` chooses their partition"),
+        "{warnings}"
+    );
 }

@@ -261,7 +261,7 @@ impl Poller {
             ),
             headers: self.headers.iter().filter_map(header).collect(),
             timestamp_ms: event.time(3).as_millisecond(),
-            about: None,
+            metadata: None,
             encoded_from: None,
         }
     }

@@ -47,12 +47,15 @@ pub struct SentMarks<'t> {
 pub struct WaitingRows {
     pub condition: String,
     /// A special reason why the condition may be wrong.
-    pub doubt: Option<String>,
+    pub warning: Option<String>,
 }
 
 impl WaitingRows {
     fn plain(condition: String) -> Self {
-        Self { condition, doubt: None }
+        Self {
+            condition,
+            warning: None,
+        }
     }
 }
 
@@ -118,8 +121,9 @@ impl<'t> SentMarks<'t> {
                 (StoredType::Instant | StoredType::LocalTime, _) => syntax.unset_time(column, has_zero_times(column)),
                 _ => syntax.none_of(column, &[&mark]),
             };
-            let doubt = (!is_seen_unset).then(|| format!("no waiting row has shown another `{}`", column.name));
-            (is_seen_unset || self.column_names().contains(&&*column.name)).then_some(WaitingRows { condition, doubt })
+            let warning = (!is_seen_unset).then(|| format!("no waiting row has shown another `{}`", column.name));
+            (is_seen_unset || self.column_names().contains(&&*column.name))
+                .then_some(WaitingRows { condition, warning })
         };
         self.candidates.iter().filter_map(propose).collect()
     }
@@ -197,7 +201,7 @@ impl<'t> SentMarks<'t> {
         let deletes = status.is_none() && (self.has_claims || self.table.has_deleted_rows) && !self.has_history(groups);
         deletes.then(|| WaitingRows {
             condition: BackfillConfig::EVERY_ROW.to_owned(),
-            doubt: Some("no column marks a sent row, so your poller seems to delete it".to_owned()),
+            warning: Some("no column marks a sent row, so your poller seems to delete it".to_owned()),
         })
     }
 }

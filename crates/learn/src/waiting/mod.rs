@@ -38,12 +38,12 @@ impl<Select: AsyncFn(&str) -> Option<Selection>> ConditionSearch<'_, Select> {
         let by_names = self.marks.propose_waiting_rows(self.groups, self.syntax);
         let Some(sample) = self.sample else {
             let mut waiting = by_names?;
-            waiting.doubt.get_or_insert_with(|| UNTESTED.to_owned());
+            waiting.warning.get_or_insert_with(|| UNTESTED.to_owned());
             return Some(waiting);
         };
         let mut fallback = None;
         if let Some(mut waiting) = by_names.filter(|waiting| waiting.condition != BackfillConfig::EVERY_ROW) {
-            waiting.doubt.take_if(|_| self.marks.has_seen_unmarked_row(sample));
+            waiting.warning.take_if(|_| self.marks.has_seen_unmarked_row(sample));
             // Only a record can refute the condition that the names give.
             match self.narrow_and_test(waiting, sample).await {
                 (waiting, ConditionVerdict::Repeats(rows)) => fallback = (rows < sample.pairs.len()).then_some(waiting),
@@ -53,10 +53,10 @@ impl<Select: AsyncFn(&str) -> Option<Selection>> ConditionSearch<'_, Select> {
         // This holds only if each row that has got its record has vanished: the poller deletes its rows.
         let all = WaitingRows {
             condition: BackfillConfig::EVERY_ROW.to_owned(),
-            doubt: None,
+            warning: None,
         };
         let mut others = self.marks.propose_from_sent_rows(sample, self.syntax);
-        others.sort_by_key(|waiting| waiting.doubt.is_some());
+        others.sort_by_key(|waiting| waiting.warning.is_some());
         for waiting in [all].into_iter().chain(others.into_iter().take(MAX_TESTS)) {
             if let (waiting, ConditionVerdict::Holds { .. }) = self.narrow_and_test(waiting, sample).await {
                 return Some(waiting);
@@ -66,8 +66,8 @@ impl<Select: AsyncFn(&str) -> Option<Selection>> ConditionSearch<'_, Select> {
     }
 
     /// Returns a reason why the condition of `--backfill` may be wrong, if the sample shows one.
-    pub async fn doubt_given_condition(&self, condition: &str) -> Option<String> {
-        self.test(condition, self.sample?).await.describe_doubt()
+    pub async fn warn_of_given_condition(&self, condition: &str) -> Option<String> {
+        self.test(condition, self.sample?).await.describe_warning()
     }
 
     async fn test(&self, condition: &str, sample: &PollerSample) -> ConditionVerdict {
@@ -101,17 +101,17 @@ impl<Select: AsyncFn(&str) -> Option<Selection>> ConditionSearch<'_, Select> {
             given_up.extend((0..sample.rows.len()).filter_map(status_of));
             given_up.retain(|status| means_given_up(status) && !sent.contains(status) && !named.contains(status));
             if !given_up.is_empty() {
-                let doubt = format!(
+                let warning = format!(
                     "only the word shows that your poller never sends a row with {}",
                     quoted_list(&given_up)
                 );
                 let narrowing = self.syntax.none_of(column, &Vec::from_iter(given_up));
                 waiting.condition = self.syntax.both(&waiting.condition, &narrowing);
-                waiting.doubt.get_or_insert(doubt);
+                waiting.warning.get_or_insert(warning);
             }
         }
         let verdict = self.test(&waiting.condition, sample).await;
-        waiting.doubt = verdict.describe_doubt().or(waiting.doubt);
+        waiting.warning = verdict.describe_warning().or(waiting.warning);
         (waiting, verdict)
     }
 
@@ -119,15 +119,18 @@ impl<Select: AsyncFn(&str) -> Option<Selection>> ConditionSearch<'_, Select> {
     pub fn describe_choice(&self, waiting: &WaitingRows, selected: &[RowGroup]) -> Remarks {
         let mut remarks = Remarks::default();
         let sends = format!("The first start sends {}", describe_rows(&waiting.condition));
-        match (self.doubt_statuses(&waiting.condition, selected), &waiting.doubt) {
+        match (self.warn_of_statuses(&waiting.condition, selected), &waiting.warning) {
             (None, None) => remarks.notes.push(format!(
                 "{sends}. None of them has a record among those that were read."
             )),
-            (of_statuses, doubt) => {
-                let doubt = doubt.as_ref().map(|doubt| format!(", but {doubt}")).unwrap_or_default();
+            (of_statuses, warning) => {
+                let warning = warning
+                    .as_ref()
+                    .map(|warning| format!(", but {warning}"))
+                    .unwrap_or_default();
                 let advice =
                     of_statuses.unwrap_or_else(|| "Confirm or correct it with --backfill CONDITION.".to_owned());
-                remarks.doubts.push(format!("{sends}{doubt}. {advice}"));
+                remarks.warnings.push(format!("{sends}{warning}. {advice}"));
             }
         }
         remarks.notes.extend(describe_counts(selected));
@@ -135,7 +138,7 @@ impl<Select: AsyncFn(&str) -> Option<Selection>> ConditionSearch<'_, Select> {
     }
 
     /// Names the selected statuses that neither mean waiting nor are those of new rows.
-    fn doubt_statuses(&self, condition: &str, selected: &[RowGroup]) -> Option<String> {
+    fn warn_of_statuses(&self, condition: &str, selected: &[RowGroup]) -> Option<String> {
         let column = self.marks.status?;
         let is_usual = |status: &str| {
             self.sample.is_none_or(|sample| {

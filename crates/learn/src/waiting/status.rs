@@ -71,7 +71,7 @@ impl StatusValues<'_> {
             |group: &RowGroup| !group.has_time && group.status.as_deref().is_some_and(|value| is_sent(&value));
         // A poller that never sets the time contradicts nothing.
         let is_contradicted = self.groups.iter().any(lacks_time) && self.groups.iter().any(|group| group.has_time);
-        let doubt = match (by_time.filter(|_| is_contradicted), &finished[..]) {
+        let warning = match (by_time.filter(|_| is_contradicted), &finished[..]) {
             (Some(by_time), ..) => {
                 condition = self.syntax.either(&condition, &by_time.condition);
                 Some("the two columns disagree in some rows".to_owned())
@@ -82,7 +82,7 @@ impl StatusValues<'_> {
             )),
             (None, _) => None,
         };
-        Some(WaitingRows { condition, doubt })
+        Some(WaitingRows { condition, warning })
     }
 
     /// Takes the most frequent value that new rows do not have. `None` if the rows show no such value.
@@ -115,7 +115,7 @@ impl StatusValues<'_> {
         let is_certain = timed.is_some() && statuses_of(true).count() == 1;
         Some(WaitingRows {
             condition: self.syntax.none_of(self.column, &[sent]),
-            doubt: (!is_certain)
+            warning: (!is_certain)
                 .then(|| format!("it is a guess that `{sent}` marks a sent row{}", self.describe_counts())),
         })
     }

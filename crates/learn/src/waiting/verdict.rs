@@ -67,7 +67,7 @@ impl Selection {
 
 impl ConditionVerdict {
     /// `None` if nothing speaks against the condition.
-    pub(super) fn describe_doubt(self) -> Option<String> {
+    pub(super) fn describe_warning(self) -> Option<String> {
         Some(match self {
             Self::Holds { passed_over: 0 } => return None,
             Self::Holds { passed_over } => {

@@ -51,9 +51,9 @@ pub(super) fn render(view: &PipelineView<'_>, now: u64, is_below_overview: bool)
             errors::render_fault_causes(view)
         )
     };
-    let rows = remaining_status_lines(view).into_iter().map(|fact| {
-        let (about, text) = (HtmlEscaped(fact.about.label()), escape_with_code_spans(&fact.text));
-        format!("<tr><th scope=\"row\">{about}</th><td>{text}</td></tr>\n")
+    let rows = remaining_status_lines(view).into_iter().map(|line| {
+        let (fact, text) = (HtmlEscaped(line.fact.label()), escape_with_code_spans(&line.text));
+        format!("<tr><th scope=\"row\">{fact}</th><td>{text}</td></tr>\n")
     });
     let figures = [
         graph::render(view),
@@ -115,8 +115,8 @@ fn remaining_status_lines(view: &PipelineView<'_>) -> Vec<StatusLine> {
         event.last_error = None;
     }
     let mut lines = status_detail_lines(&pipeline);
-    lines.retain(|line| match line.about {
-        about if SHOWN_ABOVE.contains(&about) => false,
+    lines.retain(|line| match line.fact {
+        fact if SHOWN_ABOVE.contains(&fact) => false,
         Fact::Restarts => pipeline.restarts > 0,
         Fact::LeftOut | Fact::KeptRows | Fact::DeadLetters => {
             !errors::is_cause_in_messages(&line.text, &view.health.causes)
@@ -152,9 +152,9 @@ fn render_config_summary(outline: &PipelineOutline) -> String {
 /// The dead letters by reason, and the remedy for the most frequent reason. `None` if there is no dead letter.
 fn render_dead_letters(pipeline: &PipelineReport) -> Option<String> {
     let reasons = most_frequent_first(&pipeline.events.dead_lettered);
-    let most = reasons.first().map(|(label, _)| *label)?;
-    let most = DeadLetterReason::ALL.into_iter().find(|reason| reason.label() == most);
-    let note = most.map_or("since the process started", DeadLetterReason::remedy);
+    let max = reasons.first().map(|(label, _)| *label)?;
+    let max = DeadLetterReason::ALL.into_iter().find(|reason| reason.label() == max);
+    let note = max.map_or("since the process started", DeadLetterReason::remedy);
     Some(render_bar_chart("Dead letters by reason", &reasons, note))
 }
 

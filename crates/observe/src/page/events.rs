@@ -74,7 +74,7 @@ fn events_newest_first<'a>(
 }
 
 fn event_row(sink: &str, event: &ListedEvent, time_heading: &'static str) -> EventRow {
-    let (class, fate) = match (event.is_settled, event.fate) {
+    let (class, outcome) = match (event.is_settled, event.outcome) {
         (false, _) => ("warning", "waiting".to_owned()),
         (true, RecordOutcome::Published | RecordOutcome::Position) => ("fine", "published".to_owned()),
         (true, RecordOutcome::Skipped(reason)) => ("inactive", format!("skipped: {}", reason.label())),
@@ -90,7 +90,7 @@ fn event_row(sink: &str, event: &ListedEvent, time_heading: &'static str) -> Eve
         ("Type", HtmlEscaped(&event.event_type).to_string()),
         ("Key", render_code_tag(&event.key)),
         ("Topic or target", render_code_tag(&event.target)),
-        ("Fate", format!(r#"<b class="fate {class}">{fate}</b>"#)),
+        ("Fate", format!(r#"<b class="fate {class}">{outcome}</b>"#)),
     ]
 }
 

@@ -147,7 +147,7 @@ impl DeadLetterBuilder {
             headers: partial_record.headers.clone(),
             partition: None,
             timestamp_ms: event.commit_time_us.div_euclid(1000),
-            about: partial_record.about.clone(),
+            metadata: partial_record.metadata.clone(),
             encoded_from: None,
         };
         let (reason, detail) = error.problem.dead_letter_reason_and_detail();
@@ -280,9 +280,9 @@ impl DeadLetterBuilder {
         });
         // The header may be switched off, or have another format than the id by which a replay finds the event.
         let event_id = record
-            .about
+            .metadata
             .as_ref()
-            .map(|about| Bytes::from(about.event_id.clone()))
+            .map(|metadata| Bytes::from(metadata.event_id.clone()))
             .or(in_header);
         DeadLetter {
             record,

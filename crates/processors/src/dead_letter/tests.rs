@@ -41,7 +41,7 @@ fn an_event_id_is_decoded_from_a_text_or_json_header() {
 #[test]
 fn a_dead_letter_takes_its_event_id_from_the_metadata_rather_than_the_encoded_header() {
     let mut record = dead_lettered(only(outbox()), message(r#"{"id":"AP8="}"#));
-    record.about = Some(Box::new(EventMetadata {
+    record.metadata = Some(Box::new(EventMetadata {
         event_id: "00ff".to_owned(),
         ..EventMetadata::from_position(&message("").position)
     }));
@@ -92,7 +92,7 @@ fn record() -> Record {
         ],
         partition: Some(7),
         timestamp_ms: 5,
-        about: None,
+        metadata: None,
         encoded_from: None,
     }
 }

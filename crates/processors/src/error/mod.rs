@@ -88,7 +88,7 @@ pub struct PartialRecord {
     pub topic: Option<Arc<str>>,
     pub key: Option<Bytes>,
     pub headers: HeaderList,
-    pub about: Option<Box<EventMetadata>>,
+    pub metadata: Option<Box<EventMetadata>>,
 }
 
 impl ProcessError {

@@ -82,7 +82,7 @@ pub(crate) struct OutboxProcessor {
     type_header: Option<Arc<str>>,
     target: OutboxDestinationResolver,
     /// The ordering to put in each record's metadata; `None` if records need no metadata.
-    about: Option<CompiledOrdering<OutboxField>>,
+    metadata_ordering: Option<CompiledOrdering<OutboxField>>,
     /// `None` unless the sink's target compares ids.
     id_scopes: Option<EventIdNamespaces>,
     /// The templates of the extra fields for the audit log, in the configured order.
@@ -313,7 +313,9 @@ impl OutboxProcessor {
         });
         let mut place = |path: &[String]| OutboxField::new(path, &mut names);
         let sink_key = sink.key.map(|template| CompiledTemplate::new(template, &mut place));
-        let about = sink.about.map(|ordering| CompiledOrdering::new(ordering, &mut place));
+        let metadata_ordering = sink
+            .metadata_ordering
+            .map(|ordering| CompiledOrdering::new(ordering, &mut place));
         let audited = sink.audited.iter();
         let audited = audited
             .map(|(_, template)| CompiledTemplate::new(template, &mut place))
@@ -372,7 +374,7 @@ impl OutboxProcessor {
             type_header: mapping.event_type_header_name(),
             mapping,
             target,
-            about,
+            metadata_ordering,
             id_scopes: sink.id_scopes.clone(),
             audited,
             payload_form,
@@ -489,13 +491,13 @@ impl OutboxProcessor {
         self.mapping.require_additional_fields(&fields)?;
         let facts = change.change_properties(&self.source_id);
         let topic = self.target.resolve_destination(&fields, facts, &self.mapping.names)?;
-        let about = self.about.as_ref();
-        let about = about.map(|ordering| {
-            let mut about = self
+        let ordering = self.metadata_ordering.as_ref();
+        let metadata = ordering.map(|ordering| {
+            let mut metadata = self
                 .mapping
                 .build_metadata(event, (&fields, facts), &texts, ordering, &self.audited)?;
-            about.id_scope = outbox_name_to_qualify_id(&mut self.id_scopes, change, &texts);
-            Ok::<_, EventProblem>(about)
+            metadata.id_scope = outbox_name_to_qualify_id(&mut self.id_scopes, change, &texts);
+            Ok::<_, EventProblem>(metadata)
         });
         let timestamp_ms = self.mapping.timestamp_ms(&fields)?;
         let outbox = || texts.to_outbox_event(change, payload, timestamp_ms);
@@ -543,18 +545,18 @@ impl OutboxProcessor {
         if let (None, Some(outboxes)) = (&value, &mut self.null_values) {
             outboxes.note(change);
         }
-        let by_key = matches!(self.about, Some(CompiledOrdering::Key));
-        let about = about.map(|about| {
+        let by_key = matches!(self.metadata_ordering, Some(CompiledOrdering::Key));
+        let metadata = metadata.map(|metadata| {
             Ok::<_, EventProblem>(EventMetadata {
                 retry: self.mapping.read_retry_overrides(&fields)?,
-                ..about?
+                ..metadata?
             })
         });
-        let about = about.transpose()?.map(|mut about| {
+        let metadata = metadata.transpose()?.map(|mut metadata| {
             if let (true, Some(key)) = (by_key, &key) {
-                about.ordering = OrderingKey::Key(key.clone());
+                metadata.ordering = OrderingKey::Key(key.clone());
             }
-            Box::new(about)
+            Box::new(metadata)
         });
         Ok(Record {
             topic,
@@ -563,7 +565,7 @@ impl OutboxProcessor {
             value,
             headers,
             timestamp_ms: timestamp_ms.unwrap_or_else(|| event.commit_time_us.div_euclid(1000)),
-            about,
+            metadata,
             encoded_from: self
                 .schema_fields
                 .as_ref()
@@ -589,14 +591,14 @@ impl OutboxProcessor {
         let facts = change.change_properties(&self.source_id);
         let text = |slot| Ok::<_, Infallible>(self.mapping.field_text(&fields, slot).ok().flatten());
         let Ok(texts) = self.mapping.read_standard_fields(change, &fields, text);
-        let about = self.about.as_ref();
-        let about = about.and_then(|ordering| {
-            let about = self
+        let ordering = self.metadata_ordering.as_ref();
+        let metadata = ordering.and_then(|ordering| {
+            let metadata = self
                 .mapping
                 .build_metadata(event, (&fields, facts), &texts, ordering, &self.audited);
             Some(EventMetadata {
                 id_scope: outbox_name_to_qualify_id(&mut self.id_scopes, change, &texts),
-                ..about.ok()?
+                ..metadata.ok()?
             })
         });
         let Ok((mut headers, aggregate_id)) = self.mapping.build_headers(event, &fields, texts, text);
@@ -609,7 +611,7 @@ impl OutboxProcessor {
                 .ok(),
             key: self.mapping.build_key(&fields, facts, aggregate_id).ok().flatten(),
             headers,
-            about: about.map(Box::new),
+            metadata: metadata.map(Box::new),
         }
     }
 }

@@ -34,7 +34,7 @@ pub(super) struct TableRecordBuilder {
     value: TableValue,
     key: Option<CompiledTemplate<ChangeFieldRef>>,
     /// The ordering to put in each record's metadata; `None` if records need no metadata.
-    about: Option<CompiledOrdering<ChangeFieldRef>>,
+    metadata_ordering: Option<CompiledOrdering<ChangeFieldRef>>,
     /// The templates of the extra fields for the audit log, in the configured order.
     audited: Vec<CompiledTemplate<ChangeFieldRef>>,
     envelope: EnvelopeWriter,
@@ -88,7 +88,9 @@ impl TableRecordBuilder {
             SinkPayloadSource::Template(template) => TableValue::Template(CompiledTemplate::new(template, &mut place)),
         };
         let key = sink.key.map(|template| CompiledTemplate::new(template, &mut place));
-        let about = sink.about.map(|ordering| CompiledOrdering::new(ordering, &mut place));
+        let metadata_ordering = sink
+            .metadata_ordering
+            .map(|ordering| CompiledOrdering::new(ordering, &mut place));
         let audited = sink.audited.iter();
         let audited = audited
             .map(|(_, template)| CompiledTemplate::new(template, &mut place))
@@ -98,7 +100,7 @@ impl TableRecordBuilder {
             target,
             value,
             key,
-            about,
+            metadata_ordering,
             audited,
             names,
             envelope,
@@ -113,7 +115,7 @@ impl TableRecordBuilder {
 
     fn resolve_columns(&mut self, table: &Arc<Table>) {
         if self.names.resolve_columns_if_new_table(table) {
-            let ordering = match &self.about {
+            let ordering = match &self.metadata_ordering {
                 Some(CompiledOrdering::Template(template)) => Some(template),
                 _ => None,
             };
@@ -130,7 +132,7 @@ impl TableRecordBuilder {
         let mut headers = HeaderList::new();
         let (topic, key) = (self.resolve_topic(event, change)?, self.build_key(event, change)?);
         Ok(Record {
-            about: self.build_metadata(event, change, key.as_ref())?,
+            metadata: self.build_metadata(event, change, key.as_ref())?,
             topic,
             key,
             value: self.build_value(event, change, &mut headers)?,
@@ -175,7 +177,7 @@ impl TableRecordBuilder {
         change: &RowChange,
         key: Option<&Bytes>,
     ) -> Result<Option<Box<EventMetadata>>, EventProblem> {
-        let Some(ordering) = &self.about else {
+        let Some(ordering) = &self.metadata_ordering else {
             return Ok(None);
         };
         let ordering = match ordering {
@@ -232,7 +234,7 @@ impl TableRecordBuilder {
             topic: self.resolve_topic(event, change).ok(),
             key: self.build_key(event, change).ok().flatten(),
             headers: [].into(),
-            about: self.build_metadata(event, change, None).ok().flatten(),
+            metadata: self.build_metadata(event, change, None).ok().flatten(),
         }
     }
 

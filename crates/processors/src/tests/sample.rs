@@ -142,7 +142,7 @@ pub(crate) fn chain_to_url(processors: &[pipeline::ProcessorConfig], url: &Templ
         encoding: &pipeline::SinkEncoding::default(),
         retries: true,
         key: None,
-        about: None,
+        metadata_ordering: None,
         audited: &[],
     };
     ProcessorChain::from_processors(processors, &sink_settings, &Envelope::Native)

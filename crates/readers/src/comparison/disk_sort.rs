@@ -177,9 +177,9 @@ impl<T: DiskEntry + Ord> SortedEntries<T> {
         let Some(mut head) = self.heads.peek_mut().filter(|head| condition(&head.0.0)) else {
             return Ok(None);
         };
-        let Reverse((least, run)) = &mut *head;
+        let Reverse((min, run)) = &mut *head;
         if let Some(next) = Option::read_from(&mut self.runs[*run])? {
-            return Ok(Some(std::mem::replace(least, next)));
+            return Ok(Some(std::mem::replace(min, next)));
         }
         drop(head);
         Ok(self.heads.pop().map(|Reverse((entry, _))| entry))

@@ -2,12 +2,12 @@
 
 use jiff::Timestamp;
 use tailpost_config::Pipeline;
-use tailpost_core::receipt::{RowFingerprint, SchemaStamps};
+use tailpost_core::receipt::{RowFingerprint, SchemaRefs};
 use tailpost_core::report::error_text::error_chain;
 
 use super::dead_letters::DeadLetterIndex;
 use super::past::PastEventsComparison;
-use super::tally::FateTally;
+use super::tally::OutcomeTally;
 use super::{StartProgress, describe_temporary_file_error};
 use crate::past_events::PastEventSelection;
 use crate::read_back::TargetReader;
@@ -28,11 +28,11 @@ pub async fn find_kept_rows_in_target(
     pipeline: &Pipeline,
     rows: PastEventSelection,
     start_progress: StartProgress,
-    mut take: impl FnMut(&str, RowFingerprint, SchemaStamps),
+    mut take: impl FnMut(&str, RowFingerprint, SchemaRefs),
 ) -> Result<TargetLook, String> {
     let file_error = |error| describe_temporary_file_error(&error);
     let connecting = PastEventsComparison::connect(
-        FateTally::new(0, false),
+        OutcomeTally::new(0, false),
         pipeline,
         DeadLetterIndex::default(),
         true,
@@ -64,7 +64,12 @@ pub async fn find_kept_rows_in_target(
         }
         show_progress(scan.read_count, scan.fraction);
     }
-    let finding =
-        comparison.find_kept_rows(|row| take(&row.table, RowFingerprint(row.print.into()), SchemaStamps(row.stamps)));
+    let finding = comparison.find_kept_rows(|row| {
+        take(
+            &row.table,
+            RowFingerprint(row.fingerprint.into()),
+            SchemaRefs(row.schema_refs),
+        )
+    });
     finding.await.map_err(file_error)?.map_or(Ok(TargetLook::Complete), Err)
 }

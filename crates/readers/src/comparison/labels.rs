@@ -26,8 +26,8 @@ pub(super) struct EventLabel {
 /// A row that the clean-up keeps, and the schemas of its record.
 pub(super) struct KeptRowLabel {
     pub(super) table: String,
-    pub(super) print: Vec<u8>,
-    pub(super) stamps: Vec<u8>,
+    pub(super) fingerprint: Vec<u8>,
+    pub(super) schema_refs: Vec<u8>,
 }
 
 /// Why today's pipeline file makes no record of an event.
@@ -38,7 +38,7 @@ pub(super) struct EventRefusal {
 
 struct_as_disk_entry!(EventRefusal: is_skipped, reason);
 struct_as_disk_entry!(EventLabel: id, position, time_us, is_before_checkpoint, dead_letter, refusal, topic, partition, earliest_ms, content, kept_row);
-struct_as_disk_entry!(KeptRowLabel: table, print, stamps);
+struct_as_disk_entry!(KeptRowLabel: table, fingerprint, schema_refs);
 
 pub struct EventLabelFile {
     file: BufWriter<File>,

@@ -206,7 +206,7 @@ impl RecordPairing {
                 value.input = Bytes::copy_from_slice(&value.input);
             }
         }
-        record.about = None;
+        record.metadata = None;
         self.first_event_ms = self.first_event_ms.min(record.timestamp_ms);
         self.expected.push(id, self.fingerprinter.fingerprint(&record), record);
     }

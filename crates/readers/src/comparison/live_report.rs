@@ -34,7 +34,7 @@ pub struct RehearsalReport {
     announce_new_kind: fn(&DifferenceKind),
     pub counts: RehearsalCounts,
     /// The reasons why the comparison may be incomplete.
-    pub doubts: Vec<String>,
+    pub risks: Vec<String>,
     pub differences: BTreeMap<DifferenceKind, Occurrences>,
 }
 
@@ -44,7 +44,7 @@ impl RehearsalReport {
             keeps_values,
             announce_new_kind,
             counts: RehearsalCounts::default(),
-            doubts: Vec::new(),
+            risks: Vec::new(),
             differences: BTreeMap::new(),
         }
     }

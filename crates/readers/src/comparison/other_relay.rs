@@ -9,12 +9,12 @@ use tailpost_core::record::Record;
 
 use super::content::record_content_checksum;
 use super::disk_sort::{DiskEntry, DiskSort, SortedEntries, struct_as_disk_entry};
-use super::fate::{EventFate, ExplainedFate};
 use super::fingerprint::checksum;
 use super::labels::EventLabelFile;
 use super::matching::MatchedEvent;
+use super::outcome::{EventOutcome, ExplainedOutcome};
 use super::sent_records::has_own_id_header;
-use super::tally::FateTally;
+use super::tally::OutcomeTally;
 use crate::read_back::RecordPlace;
 
 const MAY_DIFFER: &str =
@@ -77,7 +77,7 @@ impl OtherRelayRecords {
         &mut self,
         mut events: SortedEntries<MatchedEvent>,
         labels: &mut EventLabelFile,
-        tally: &mut FateTally,
+        tally: &mut OutcomeTally,
     ) -> io::Result<SortedEntries<MatchedEvent>> {
         let (mut unfound, mut rest) = (DiskSort::create()?, DiskSort::create()?);
         while let Some(event) = events.next_if(|_| true)? {
@@ -98,10 +98,10 @@ impl OtherRelayRecords {
                 rest.push(alone.event)?;
             }
             if let Some(sent) = unfound.next_if(|event| event.content == record.content)? {
-                let found = EventFate::Found.with_reason("sent by another relay");
+                let found = EventOutcome::Found.with_reason("sent by another relay");
                 tally.add(
                     sent.event.label,
-                    ExplainedFate {
+                    ExplainedOutcome {
                         place: Some(record.place),
                         ..found
                     },
@@ -120,16 +120,16 @@ impl OtherRelayRecords {
         rest.read_sorted()
     }
 
-    /// The fate of an event without a record; `None` if the other relay had stopped before `earliest_ms`.
-    pub(super) fn explain_missing_event(&self, topic: u64, earliest_ms: i64) -> Option<ExplainedFate> {
+    /// The outcome of an event without a record; `None` if the other relay had stopped before `earliest_ms`.
+    pub(super) fn explain_missing_event(&self, topic: u64, earliest_ms: i64) -> Option<ExplainedOutcome> {
         let has_later = |has_event| {
             self.newest_ms
                 .get(&(topic, has_event))
                 .is_some_and(|ms| *ms >= earliest_ms)
         };
         if has_later(false) {
-            return Some(EventFate::CannotKnow.with_reason(MAY_DIFFER));
+            return Some(EventOutcome::CannotKnow.with_reason(MAY_DIFFER));
         }
-        has_later(true).then(|| EventFate::Missing.with_reason(MAY_BE_GIVEN_UP))
+        has_later(true).then(|| EventOutcome::Missing.with_reason(MAY_BE_GIVEN_UP))
     }
 }

@@ -1,23 +1,23 @@
-//! Takes the events of a range, then the target's records, and gives each event its fate.
+//! Takes the events of a range, then the target's records, and gives each event its outcome.
 
 use std::collections::{HashMap, HashSet};
 use std::io;
 
 use tailpost_config::Pipeline;
 use tailpost_core::delivery::DeliveryError;
-use tailpost_core::receipt::SchemaStamps;
+use tailpost_core::receipt::SchemaRefs;
 use tailpost_core::record::{OrderingKey, REPLAYED_AT, Record};
 
 use super::dead_letters::DeadLetterIndex;
 use super::disk_sort::DiskSort;
 use super::earlier_encodings::EarlierEncodings;
-use super::fate::{self, EventFate, ExplainedFate, MissingRecordEvidence, OrderingKeyHistory};
 use super::fingerprint::{Fingerprinter, checksum};
 use super::labels::{EventLabel, EventLabelFile, EventRefusal, KeptRowLabel};
 use super::matching::{ExpectedRecord, FoundCopies, RangeMatches, TargetRecord, id_or_content_hash, match_records};
 use super::other_relay::OtherRelayRecords;
+use super::outcome::{self, EventOutcome, ExplainedOutcome, MissingRecordEvidence, OrderingKeyHistory};
 use super::reencoder::{Reencoder, UnencodedPart};
-use super::tally::FateTally;
+use super::tally::OutcomeTally;
 use super::{CLOCK_SKEW_MS, MAX_TOPICS, StartProgress};
 use crate::id_list::is_valid_in_id_list;
 use crate::read_back::{ReadPurpose, StartTimeByTopic, TargetReader, UnverifiableRange};
@@ -43,7 +43,7 @@ pub struct PastEventsComparison {
     encodings: Option<EarlierEncodings>,
     /// `None` unless the range has events from before the first start.
     other_relay: Option<OtherRelayRecords>,
-    /// See [`fate::explain_possible_silent_skip`].
+    /// See [`outcome::explain_possible_silent_skip`].
     traceless_skip: Option<String>,
     pub topics: StartTimeByTopic,
     /// The topics of the events outside the selection. They are read only if a wanted event has them too.
@@ -57,13 +57,13 @@ pub struct PastEventsComparison {
     /// The number of records that have no header with their id.
     pub count_without_id: u64,
     labels: EventLabelFile,
-    tally: FateTally,
+    tally: OutcomeTally,
     start_progress: StartProgress,
 }
 
 impl PastEventsComparison {
     pub async fn connect(
-        tally: FateTally,
+        tally: OutcomeTally,
         pipeline: &Pipeline,
         dead_letters: DeadLetterIndex,
         is_from_rows: bool,
@@ -76,7 +76,7 @@ impl PastEventsComparison {
             target,
             encodings: encodings.transpose()?,
             other_relay: None,
-            traceless_skip: fate::explain_possible_silent_skip(pipeline),
+            traceless_skip: outcome::explain_possible_silent_skip(pipeline),
             fingerprinter: Fingerprinter::new(pipeline, is_from_rows),
             dead_letters,
             is_from_rows,
@@ -108,9 +108,9 @@ impl PastEventsComparison {
         let record = match event.outcome {
             ScanOutcome::Record(record) => Some(record),
             ScanOutcome::Filtered(filter) if event.is_wanted => {
-                return self.record_event_fate(
+                return self.record_event_outcome(
                     &label,
-                    EventFate::Skipped.with_reason(format!("by the filter `{filter}`")),
+                    EventOutcome::Skipped.with_reason(format!("by the filter `{filter}`")),
                 );
             }
             ScanOutcome::Filtered(_) => None,
@@ -126,12 +126,12 @@ impl PastEventsComparison {
                     "the pipeline has passed it without a dead letter, but {}",
                     self.target.as_ref().err()?
                 );
-                Some(EventFate::CannotKnow.with_reason(reason))
+                Some(EventOutcome::CannotKnow.with_reason(reason))
             };
-            let fate = fate::classify_undelivered_event(&label)
+            let outcome = outcome::classify_undelivered_event(&label)
                 .or_else(unreadable)
                 .filter(|_| event.is_wanted);
-            return fate.map_or(Ok(()), |fate| self.record_event_fate(&label, fate));
+            return outcome.map_or(Ok(()), |outcome| self.record_event_outcome(&label, outcome));
         };
         let parts = self
             .encodings
@@ -147,14 +147,14 @@ impl PastEventsComparison {
         };
         label.earliest_ms = label.earliest_ms.min(record.timestamp_ms);
         target.convert_to_stored_form(&mut record);
-        if let (Some(other), None) = (&self.other_relay, fate::classify_undelivered_event(&label)) {
+        if let (Some(other), None) = (&self.other_relay, outcome::classify_undelivered_event(&label)) {
             label.content = other.content_to_search(&record);
         }
         self.add_expected_record(&label, &record, parts, order_key, event.is_wanted)
     }
 
-    fn record_event_fate(&mut self, label: &EventLabel, fate: ExplainedFate) -> io::Result<()> {
-        self.tally.add(self.labels.append(label)?, fate);
+    fn record_event_outcome(&mut self, label: &EventLabel, outcome: ExplainedOutcome) -> io::Result<()> {
+        self.tally.add(self.labels.append(label)?, outcome);
         Ok(())
     }
 
@@ -172,14 +172,14 @@ impl PastEventsComparison {
             earliest_ms: self.last_commit_ms,
             content: None,
             kept_row: event.kept_row.as_ref().map(|receipt| {
-                let mut stamps = SchemaStamps::default();
+                let mut schema_refs = SchemaRefs::default();
                 if let ScanOutcome::Record(record) = &event.outcome {
-                    stamps.add_schemas_of(record);
+                    schema_refs.add_schemas_of(record);
                 }
                 KeptRowLabel {
                     table: receipt.table.name.clone(),
-                    print: receipt.print.0.to_vec(),
-                    stamps: stamps.0,
+                    fingerprint: receipt.fingerprint.0.to_vec(),
+                    schema_refs: schema_refs.0,
                 }
             }),
         }
@@ -221,9 +221,9 @@ impl PastEventsComparison {
             return Ok(());
         }
         if is_wanted && fingerprint.id.is_none() && fingerprint.value.is_none() {
-            let fate = fate::classify_undelivered_event(label)
-                .unwrap_or_else(|| EventFate::CannotKnow.with_reason(UNRECOGNISABLE_ROW));
-            return self.record_event_fate(label, fate);
+            let outcome = outcome::classify_undelivered_event(label)
+                .unwrap_or_else(|| EventOutcome::CannotKnow.with_reason(UNRECOGNISABLE_ROW));
+            return self.record_event_outcome(label, outcome);
         }
         let offset = self.labels.append(label)?;
         let identity = id_or_content_hash(&fingerprint);
@@ -244,17 +244,17 @@ impl PastEventsComparison {
             label: offset,
             order_key,
             is_wanted,
-            is_due: fate::classify_undelivered_event(label).is_none(),
+            is_due: outcome::classify_undelivered_event(label).is_none(),
             time_ms: label.earliest_ms,
         })
     }
 
     fn ordering_key_checksum(&self, record: &Record) -> Option<u64> {
         let key = match record
-            .about
+            .metadata
             .as_ref()
             .filter(|_| self.has_ordering_setting)
-            .map(|about| &about.ordering)
+            .map(|metadata| &metadata.ordering)
         {
             // Rows do not tell the order of their commits.
             _ if self.is_from_rows => return None,
@@ -362,20 +362,20 @@ impl PastEventsComparison {
     }
 
     /// Turns "missing" and "different" into "cannot know" if something else than a fault can explain them.
-    fn mark_unknown_if_fault_uncertain(&self, label: u64, fate: ExplainedFate) -> ExplainedFate {
+    fn mark_unknown_if_fault_uncertain(&self, label: u64, outcome: ExplainedOutcome) -> ExplainedOutcome {
         let has_unknown_schema = || {
             self.encodings
                 .as_ref()
                 .is_some_and(|encodings| encodings.may_have_unknown_schema(label))
         };
-        let reason = match (fate.fate, &self.traceless_skip) {
-            (EventFate::Missing | EventFate::Different, _) if has_unknown_schema() => UNKNOWN_SCHEMA,
-            (EventFate::Missing, Some(skip)) => skip.as_str(),
-            _ => return fate,
+        let reason = match (outcome.outcome, &self.traceless_skip) {
+            (EventOutcome::Missing | EventOutcome::Different, _) if has_unknown_schema() => UNKNOWN_SCHEMA,
+            (EventOutcome::Missing, Some(skip)) => skip.as_str(),
+            _ => return outcome,
         };
-        ExplainedFate {
-            place: fate.place,
-            ..EventFate::CannotKnow.with_reason(reason)
+        ExplainedOutcome {
+            place: outcome.place,
+            ..EventOutcome::CannotKnow.with_reason(reason)
         }
     }
 
@@ -383,7 +383,7 @@ impl PastEventsComparison {
     pub async fn match_and_tally_events(
         mut self,
         mut take_missing: impl FnMut(String),
-    ) -> io::Result<(FateTally, EventLabelFile)> {
+    ) -> io::Result<(OutcomeTally, EventLabelFile)> {
         let (mut matches, spots) = self.match_with_widening_search().await?;
         let mut matched = matches.events.read_sorted()?;
         if let Some(other) = &mut self.other_relay {
@@ -416,11 +416,11 @@ impl PastEventsComparison {
                 has_changed_twin: event.key_and_time.is_some_and(|own| matches.unclaimed.contains(&own)),
             };
             let lead_ms = clues.row_clock_lead_ms + clues.unmeasured_clock_lead_ms + CLOCK_SKEW_MS;
-            let mut fate = fate::classify_undelivered_event(&label).unwrap_or_else(|| {
+            let mut outcome = outcome::classify_undelivered_event(&label).unwrap_or_else(|| {
                 if self.is_from_rows && label.id == label.position {
-                    EventFate::CannotKnow.with_reason(UNRECOGNISABLE_ROW)
+                    EventOutcome::CannotKnow.with_reason(UNRECOGNISABLE_ROW)
                 } else if event.is_ambiguous {
-                    EventFate::CannotKnow.with_reason(AMBIGUOUS)
+                    EventOutcome::CannotKnow.with_reason(AMBIGUOUS)
                 } else {
                     self.mark_unknown_if_fault_uncertain(
                         event.label,
@@ -428,21 +428,21 @@ impl PastEventsComparison {
                     )
                 }
             });
-            if let (EventFate::Missing, Some(other), Some(_)) = (fate.fate, &self.other_relay, label.content) {
+            if let (EventOutcome::Missing, Some(other), Some(_)) = (outcome.outcome, &self.other_relay, label.content) {
                 let earliest_ms = label.earliest_ms.saturating_sub(lead_ms);
-                fate = other.explain_missing_event(event.topic, earliest_ms).unwrap_or(fate);
+                outcome = other.explain_missing_event(event.topic, earliest_ms).unwrap_or(outcome);
             }
-            if fate.fate == EventFate::Missing && self.may_replay_overwrite_newer(&label).await {
-                fate = EventFate::Missing.with_reason("a replay could erase a newer record");
+            if outcome.outcome == EventOutcome::Missing && self.may_replay_overwrite_newer(&label).await {
+                outcome = EventOutcome::Missing.with_reason("a replay could erase a newer record");
                 self.tally.unsafe_to_replay += 1;
-            } else if fate.fate == EventFate::Missing {
+            } else if outcome.outcome == EventOutcome::Missing {
                 take_missing(if event.has_unique_id && is_valid_in_id_list(&label.id) {
                     label.id
                 } else {
                     label.position
                 });
             }
-            self.tally.add(event.label, fate);
+            self.tally.add(event.label, outcome);
         }
         close_in_background(self.target);
         Ok((self.tally, self.labels))

@@ -1,4 +1,4 @@
-//! Counts the fates, and keeps the first events of each fate for the report.
+//! Counts the outcomes, and keeps the first events of each outcome for the report.
 
 use std::collections::{BTreeMap, HashMap};
 use std::io;
@@ -8,36 +8,36 @@ use serde::Serialize;
 use tailpost_core::record::Record;
 use tailpost_core::record::encoded::RecordPart;
 
-use super::fate::{EventFate, ExplainedFate};
 use super::format_bytes_preview;
 use super::labels::EventLabelFile;
+use super::outcome::{EventOutcome, ExplainedOutcome};
 use crate::read_back::RecordPlace;
 
 /// The most records with one id whose values are kept.
 const MAX_COPIES: usize = 8;
 
 /// Knows an event by the offset of its label.
-pub struct FateTally {
+pub struct OutcomeTally {
     limit: usize,
     keeps_values: bool,
-    pub counts: BTreeMap<EventFate, u64>,
+    pub counts: BTreeMap<EventOutcome, u64>,
     /// The number of missing events whose replay could erase a newer record.
     pub unsafe_to_replay: u64,
     /// The number of events whose record has another schema than today's, or none.
     pub with_earlier_encoding: u64,
-    first_events: BTreeMap<EventFate, BTreeMap<u64, ExplainedFate>>,
+    first_events: BTreeMap<EventOutcome, BTreeMap<u64, ExplainedOutcome>>,
     /// The identity and the text of the first events' records.
     expected_values: HashMap<u64, (u64, String)>,
     /// The target's records for each of those identities.
     found_values: HashMap<u64, BTreeMap<RecordPlace, String>>,
 }
 
-impl FateTally {
+impl OutcomeTally {
     pub fn new(limit: usize, keeps_values: bool) -> Self {
         Self {
             limit,
             keeps_values,
-            counts: EventFate::ALL.map(|fate| (fate, 0)).into(),
+            counts: EventOutcome::ALL.map(|outcome| (outcome, 0)).into(),
             unsafe_to_replay: 0,
             with_earlier_encoding: 0,
             first_events: BTreeMap::new(),
@@ -46,14 +46,14 @@ impl FateTally {
         }
     }
 
-    pub(super) fn add(&mut self, label: u64, fate: ExplainedFate) {
-        *self.counts.entry(fate.fate).or_default() += 1;
-        let first = self.first_events.entry(fate.fate).or_default();
+    pub(super) fn add(&mut self, label: u64, outcome: ExplainedOutcome) {
+        *self.counts.entry(outcome.outcome).or_default() += 1;
+        let first = self.first_events.entry(outcome.outcome).or_default();
         if first.len() < self.limit {
-            first.insert(label, fate);
+            first.insert(label, outcome);
         } else if let Some(last) = first.last_entry().filter(|last| *last.key() > label) {
             last.remove();
-            first.insert(label, fate);
+            first.insert(label, outcome);
         }
     }
 
@@ -78,9 +78,9 @@ impl FateTally {
     pub fn list_events(&self, labels: &mut EventLabelFile) -> io::Result<Vec<ListedEvent>> {
         let are_few = self.counts.values().sum::<u64>() <= self.limit as u64;
         let events = self.first_events.values().flatten();
-        let events =
-            events.filter(|(_, event)| are_few || !matches!(event.fate, EventFate::Found | EventFate::Skipped));
-        let list = |(offset, event): (&u64, &ExplainedFate)| {
+        let events = events
+            .filter(|(_, event)| are_few || !matches!(event.outcome, EventOutcome::Found | EventOutcome::Skipped));
+        let list = |(offset, event): (&u64, &ExplainedOutcome)| {
             let label = labels.read(*offset)?;
             let values = self.expected_values.get(offset);
             let found = values.and_then(|(identity, _)| self.found_values.get(identity)?.get(&event.place?));
@@ -88,14 +88,14 @@ impl FateTally {
                 id: label.id,
                 position: label.position,
                 time: format!("{:.3}", Timestamp::from_microsecond(label.time_us).unwrap_or_default()),
-                fate: event.fate,
+                outcome: event.outcome,
                 topic: label.topic,
                 place: event.place.map(|place| place.to_string()),
                 partition: event.place.and_then(|place| place.partition),
                 offset: event.place.and_then(|place| place.partition.and(Some(place.number))),
                 reason: (!event.reason.is_empty()).then(|| event.reason.clone()),
                 expected: values.map(|(_, text)| text.clone()),
-                found: found.filter(|_| event.fate == EventFate::Different).cloned(),
+                found: found.filter(|_| event.outcome == EventOutcome::Different).cloned(),
             })
         };
         BTreeMap::from_iter(events).into_iter().map(list).collect()
@@ -127,7 +127,8 @@ pub struct ListedEvent {
     pub id: String,
     pub position: String,
     pub time: String,
-    pub fate: EventFate,
+    #[serde(rename = "fate")]
+    pub outcome: EventOutcome,
     pub topic: Option<String>,
     pub place: Option<String>,
     pub partition: Option<i32>,

@@ -240,7 +240,7 @@ fn decode_message(message: &StreamMessage) -> Result<Record, DeliveryError> {
         value: Some(decode(&message.data)?.into()),
         headers: without_aliases(headers.filter_map(|(name, value)| stored_header(name, value))),
         timestamp_ms: parse_time_ms(&message.time).unwrap_or(0),
-        about: None,
+        metadata: None,
         encoded_from: None,
     })
 }

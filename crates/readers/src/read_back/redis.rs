@@ -155,7 +155,7 @@ fn decode_entry(topic: &Arc<str>, form: RedisEntry, entry: &Value) -> Option<(Re
         value: None,
         headers: [].into(),
         timestamp_ms: id.0.try_into().ok()?,
-        about: None,
+        metadata: None,
         encoded_from: None,
     };
     for field in fields.as_sequence()?.chunks(2) {

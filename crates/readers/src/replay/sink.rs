@@ -62,9 +62,9 @@ impl Sink for ReplaySink {
             .guard
             .as_ref()
             .is_some_and(|guard| guard.must_hold_back(outgoing.record()));
-        if let (true, Some(about)) = (is_held_back, &outgoing.record().about) {
+        if let (true, Some(metadata)) = (is_held_back, &outgoing.record().metadata) {
             tracing::warn!(
-                id = about.event_id,
+                id = metadata.event_id,
                 "event held back, because it may erase a newer record"
             );
         }

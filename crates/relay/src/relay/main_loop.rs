@@ -14,8 +14,8 @@ use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::sync::CancellationToken;
 
 use super::halt::UNSENT;
-use super::news::RelayUpdate;
 use super::transaction::SinkTransaction;
+use super::update::RelayUpdate;
 use super::window::ACK_BATCH_DELAY;
 use super::{Relay, RelayEnd, RelayOutcome};
 
@@ -159,12 +159,12 @@ impl<S: Sink> Relay<S> {
         if self.settings.is_only_sink || around.stop.is_cancelled() {
             self.operator.status.enter_state(State::Draining);
         }
-        let most = if self.operator.status.is_retrying_denied_events() {
+        let max = if self.operator.status.is_retrying_denied_events() {
             DENIED_DRAIN
         } else {
             Duration::MAX
         };
-        around.drain_until = Some(Instant::now() + self.settings.drain_timeout.min(most));
+        around.drain_until = Some(Instant::now() + self.settings.drain_timeout.min(max));
     }
 
     /// Waits for a report, a batch, a schema, the operator or a deadline. Returns `Some` if the relay must end.

@@ -4,7 +4,7 @@
 //! events one by one. Acknowledgements may arrive in any order, and no step waits for a whole batch.
 //!
 //! The loop knows four things: what was taken (`intake`), sent (`sending`), reported (`reports`) and reached
-//! (`window`). It passes each step on as `RelayUpdate`. `listeners` only follow the news. `gates` also hold a position back
+//! (`window`). It passes each step on as `RelayUpdate`. `listeners` only follow the updates. `gates` also hold a position back
 //! until they have written.
 //!
 //! Terms used in this module:
@@ -20,7 +20,6 @@ mod halt;
 mod intake;
 mod listeners;
 mod main_loop;
-mod news;
 mod operator;
 mod policy;
 mod processing;
@@ -29,6 +28,7 @@ mod reports;
 mod sending;
 mod sent_events;
 mod transaction;
+mod update;
 pub mod window;
 
 use std::sync::Arc;
@@ -39,7 +39,6 @@ use gates::Gates;
 pub(crate) use halt::HaltError;
 use intake::BatchCursor;
 use listeners::{ListenerSettings, RelayListeners};
-use news::RelayUpdate;
 use operator::OperatorControls;
 use policy::RelayErrorPolicies;
 use processing::ProcessorRunner;
@@ -55,6 +54,7 @@ use tailpost_stores::audit::AuditSender;
 use tailpost_stores::delivered::DeliveryNotes;
 use tokio::time::Instant;
 use transaction::SinkTransaction;
+use update::RelayUpdate;
 use window::{InFlightWindow, UnsettledCommit};
 
 /// The result of a relay's run.
@@ -95,7 +95,7 @@ pub(crate) struct RelayParts<S> {
     pub chain: ProcessorChain,
     /// Builds dead letters; `None` if the pipeline does not use them.
     pub dead_letters: Option<DeadLetterBuilder>,
-    /// Whether the sink prints dead letters instead of storing them, as in `tailpost tail`.
+    /// Whether the sink fingerprints dead letters instead of storing them, as in `tailpost tail`.
     pub only_prints_dead_letters: bool,
     pub sink: S,
     pub window: InFlightWindow,

@@ -25,8 +25,8 @@ use tokio::time::Instant;
 
 use super::Relay;
 use super::halt::{HaltError, PendingHalt};
-use super::news::{RelayUpdate, SkippedEvent};
 use super::sending::UnsentRecord;
+use super::update::{RelayUpdate, SkippedEvent};
 
 /// An event whose record or dead letter the sink refused when it was sent alone. The next session applies the error
 /// policy to this event.
@@ -169,7 +169,7 @@ impl<S: Sink> Relay<S> {
                     reason: error.skip_reason(),
                     at: &error.position,
                     commit_time_us,
-                    about: error.partial_record.about.as_deref(),
+                    metadata: error.partial_record.metadata.as_deref(),
                     record: None,
                     attempts: 0,
                     error: &error,
@@ -253,7 +253,7 @@ impl<S: Sink> Relay<S> {
                     reason,
                     at,
                     commit_time_us,
-                    about: record.about.as_deref(),
+                    metadata: record.metadata.as_deref(),
                     record: Some(&record),
                     attempts: *attempts,
                     error,

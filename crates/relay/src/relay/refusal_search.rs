@@ -84,12 +84,12 @@ impl RefusalSearchProgress {
     /// Whether the last session advanced any sink's search further than all earlier sessions did.
     pub(crate) fn update_if_any_search_advanced(&mut self, search_state: &[RefusalSearchState]) -> bool {
         let mut further = false;
-        for ((known, least), search_state) in self.0.iter_mut().zip(search_state) {
-            let narrowed = search_state.suspects > 0 && search_state.suspects < *least;
+        for ((known, min), search_state) in self.0.iter_mut().zip(search_state) {
+            let narrowed = search_state.suspects > 0 && search_state.suspects < *min;
             if search_state.known_refused.len() > *known {
-                (*known, *least) = (search_state.known_refused.len(), u64::MAX);
+                (*known, *min) = (search_state.known_refused.len(), u64::MAX);
             } else if narrowed {
-                *least = search_state.suspects;
+                *min = search_state.suspects;
             } else {
                 continue;
             }
@@ -132,7 +132,7 @@ pub(super) struct RefusalSearch {
 #[derive(Debug)]
 struct IsolatedRecord {
     at: EventPosition,
-    fate: RecordOutcome,
+    outcome: RecordOutcome,
     refusals: Vec<RecordRefusal>,
 }
 
@@ -197,14 +197,14 @@ impl RefusalSearch {
         &mut self,
         limit: InFlightLimit,
         at: Option<EventPosition>,
-        fate: RecordOutcome,
+        outcome: RecordOutcome,
         refusals: Vec<RecordRefusal>,
     ) {
         if self.suspects == 0 {
             return;
         }
         if let InFlightLimit::Alone { .. } = limit {
-            self.alone = at.map(|at| IsolatedRecord { at, fate, refusals });
+            self.alone = at.map(|at| IsolatedRecord { at, outcome, refusals });
         }
         self.suspects -= 1;
         self.at_begin = false;
@@ -347,8 +347,12 @@ impl<S: Sink> Relay<S> {
         match self.search.alone.take() {
             // The record was sent alone, so it is the refused record. The sink is unusable now, so the next session
             // applies the policy.
-            Some(IsolatedRecord { at, fate, mut refusals }) if by_record && of_event => {
-                if fate == RecordOutcome::Published && self.policy.errors.rejected == ErrorPolicy::Halt {
+            Some(IsolatedRecord {
+                at,
+                outcome,
+                mut refusals,
+            }) if by_record && of_event => {
+                if outcome == RecordOutcome::Published && self.policy.errors.rejected == ErrorPolicy::Halt {
                     let at = at.to_string();
                     return RelayEnd::Halted(HaltError::Rejected { at, error });
                 }

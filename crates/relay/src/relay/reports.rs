@@ -18,7 +18,7 @@ use tailpost_sink::{ReturnReason, Sink, poll_reports_once};
 use tokio::sync::watch;
 
 use super::halt::HaltError;
-use super::news::{ReachedPoint, RefusedRecord, RelayUpdate};
+use super::update::{ReachedPoint, RefusedRecord, RelayUpdate};
 use super::{Relay, RelayEnd};
 
 impl<S: Sink> Relay<S> {
@@ -132,7 +132,7 @@ impl<S: Sink> Relay<S> {
                     .log_dead_letter(&at, &dead_letter, Some(attempts), &error, dead_letter.remedy());
                 self.set_refused_record_outcome(RefusedRecord {
                     seq,
-                    fate: RecordOutcome::DeadLettered(reason),
+                    outcome: RecordOutcome::DeadLettered(reason),
                     dead_letter: Some(&dead_letter),
                     attempts,
                     error: &error,
@@ -144,7 +144,7 @@ impl<S: Sink> Relay<S> {
                 tracing::warn!(at, reason = reason.label(), attempts, error = %error, "event skipped");
                 self.set_refused_record_outcome(RefusedRecord {
                     seq,
-                    fate: RecordOutcome::Skipped(reason),
+                    outcome: RecordOutcome::Skipped(reason),
                     dead_letter: None,
                     attempts,
                     error: &error,
@@ -158,7 +158,7 @@ impl<S: Sink> Relay<S> {
     }
 
     fn set_refused_record_outcome(&mut self, refused: RefusedRecord<'_>) {
-        self.window.set_outcome(refused.seq, refused.fate);
+        self.window.set_outcome(refused.seq, refused.outcome);
         self.notify_listeners(&RelayUpdate::Refused(refused));
     }
 

@@ -10,10 +10,10 @@ use tailpost_sink::{RECORD_OVERHEAD, ReturnReason, ReturnedRecord, Sink};
 
 use super::Relay;
 use super::intake::ResumePoint;
-use super::news::{RelayUpdate, SentRecord};
 use super::policy::RecordRefusal;
 use super::refusal_search::InFlightLimit;
 use super::transaction::SinkTransaction;
+use super::update::{RelayUpdate, SentRecord};
 
 /// Number of events that the relay handles before it checks for acknowledgements again.
 const TURN: usize = 256;
@@ -124,7 +124,7 @@ impl<S: Sink> Relay<S> {
             commit_time_us,
             refusals,
         } = unsent;
-        let fate = outgoing.outcome_when_acked();
+        let outcome = outgoing.outcome_when_acked();
         if let Err(ReturnedRecord { outgoing, reason }) = self.sink.send(seq, outgoing) {
             let unsent = UnsentRecord {
                 outgoing: *outgoing,
@@ -134,13 +134,13 @@ impl<S: Sink> Relay<S> {
             return self.hold_or_reject_returned_record(unsent, reason);
         }
         self.window
-            .add_sent_record(bytes, commit_time_us, self.last_turn.into_std(), fate);
+            .add_sent_record(bytes, commit_time_us, self.last_turn.into_std(), outcome);
         failpoint::hit("send");
         if let Some(transaction) = &mut self.transaction {
             transaction.track_added_record(commit_time_us);
         }
         if limit.is_part_of_refusal_search() {
-            self.note_send_for_refusal_search(limit, fate, refusals);
+            self.note_send_for_refusal_search(limit, outcome, refusals);
         } else if refusals.iter().any(|refusal| refusal.error.is_given_up()) {
             // The checkpoint passes the event even while the rest of its batch waits.
             self.add_resume_point_after_current_event();
@@ -210,11 +210,11 @@ impl<S: Sink> Relay<S> {
     fn note_send_for_refusal_search(
         &mut self,
         limit: InFlightLimit,
-        fate: RecordOutcome,
+        outcome: RecordOutcome,
         refusals: Vec<RecordRefusal>,
     ) {
         self.search
-            .note_suspect_record_sent(limit, self.intake.current_position().cloned(), fate, refusals);
+            .note_suspect_record_sent(limit, self.intake.current_position().cloned(), outcome, refusals);
         // Mark a boundary after each record, so that records before the refused one are not sent again. A transactional
         // sink commits once per group instead.
         if self.transaction.is_none() || self.window.event_count() as u64 >= limit.max_in_flight() {

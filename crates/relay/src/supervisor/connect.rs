@@ -138,11 +138,11 @@ pub(super) fn report_restart(status: &PipelineStatus, part: PipelinePart, reason
     let what = part.name();
     status.record_component_retry(part, wait);
     status.update_totals(|totals| totals.restarts += 1);
-    let news = status.state()
+    let has_changed = status.state()
         != State::Waiting {
             reason: reason.to_owned(),
         };
-    if news {
+    if has_changed {
         tracing::warn!(error = %reason, wait_ms = wait.as_millis(), "{what} is started again");
     } else {
         tracing::debug!(error = %reason, wait_ms = wait.as_millis(), "{what} is started again");

@@ -51,7 +51,7 @@ impl PipelineError {
         let position = halt.position_if_dead_letter_helps();
         let is_in_log = !position.as_ref().is_some_and(|at| at.starts_with("backfill-"));
         let hint = is_in_log.then(|| format!("`tailpost tail --pending {pipeline} {folder}{sink}` shows the event"));
-        let way_out = position.map(|at| {
+        let remedy = position.map(|at| {
             let command = format!("tailpost give-up --stopped {pipeline} '{at}' {folder}");
             match cause {
                 HaltError::Process { error } if error.has_lost_unmaskable_value() => format!(
@@ -67,7 +67,7 @@ impl PipelineError {
         });
         Diagnosis::from_message(error_chain(self))
             .with_added_remedy(hint)
-            .with_added_remedy(way_out)
+            .with_added_remedy(remedy)
             .to_string()
     }
 

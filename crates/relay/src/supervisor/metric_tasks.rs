@@ -68,12 +68,12 @@ async fn count_dead_letters(mut stores: Vec<DeadLetterCounter>, mut counter: Met
     loop {
         let is_due = |status: &PipelineStatus| none_open_at != Some(status.stream_start_count());
         while !(may_count(&counter.status.state(), are_all_remote) && is_due(&counter.status)) {
-            let patience = if is_due(&counter.status) {
+            let time_limit = if is_due(&counter.status) {
                 LOCAL_PACE
             } else {
                 REMOTE_PACE
             };
-            if timeout(patience, counter.wait_for_scrape(are_all_remote)).await == Ok(true) {
+            if timeout(time_limit, counter.wait_for_scrape(are_all_remote)).await == Ok(true) {
                 break;
             }
         }

@@ -16,8 +16,8 @@ use tailpost_source::backfill_plan::BackfillPurpose;
 use tailpost_source::{LogChannel, PipelineIdentity, ReadAhead, SourceError, SourceOptions};
 use tailpost_stores::checkpoints::{AnyCheckpointStore, CheckpointError, CheckpointStore};
 use tailpost_stores::delivered::{DeliveryNotes, StoreWithNotes};
-use tailpost_stores::marks::{EarlierRunSearch, StoreWithLocalCopy};
 use tailpost_stores::sequences::{PipelineSequenceNumbers, StoreWithSequences};
+use tailpost_stores::traces::{EarlierRunSearch, StoreWithLocalCopy};
 
 use super::RunOptions;
 use super::pipeline_sink::PipelineSink;
@@ -84,12 +84,12 @@ impl PipelineParts {
     ) -> Self {
         let state_dir = options.state_dir;
         let read_ahead = options.read_ahead;
-        let marks = EarlierRunSearch {
+        let traces = EarlierRunSearch {
             pipeline: pipeline.clone(),
             state_dir: state_dir.clone(),
             neighbours: options.neighbours,
         };
-        let identity = PipelineIdentity::for_run(marks, file, options.flag)
+        let identity = PipelineIdentity::for_run(traces, file, options.flag)
             .with_delete_unpublished_trigger(maintenance.give_up.take());
         let sinks = sinks.iter().map(|configured| {
             (

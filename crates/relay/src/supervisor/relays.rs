@@ -167,7 +167,7 @@ impl Relays {
         let mut required = Vec::new();
         let mut optional = Vec::<OptionalSinkEnd>::new();
         let mut is_quorum_lost = false;
-        let mut patience = None;
+        let mut timeout = None;
         while !self.required.is_empty() || !self.optional.is_empty() {
             if self.required.is_empty() && self.fan_out.is_empty() {
                 let drain = if stop.is_cancelled() {
@@ -175,7 +175,7 @@ impl Relays {
                 } else {
                     drain
                 };
-                patience.get_or_insert_with(|| Instant::now() + drain);
+                timeout.get_or_insert_with(|| Instant::now() + drain);
             }
             tokio::select! {
                 Some(ended) = self.required.join_next() => {
@@ -206,14 +206,14 @@ impl Relays {
                     is_quorum_lost = true;
                     stop.cancel();
                 }
-                () = sleep_until_or_forever(patience), if patience.is_some() => {
+                () = sleep_until_or_forever(timeout), if timeout.is_some() => {
                     // Keep waiting while a batch still lacks its quorum. On a stop, each relay applies the drain
                     // timeout itself.
                     let is_pending = self.combiner.as_ref().is_some_and(|combiner| combiner.has_pending_batches());
                     if !(required.is_empty() && is_pending) {
                         self.abort_optional.cancel();
                     }
-                    patience = None;
+                    timeout = None;
                 }
             }
         }

@@ -146,7 +146,10 @@ impl HttpRequestFactory {
         if self.secrets.is_empty() {
             return;
         }
-        let id = record.about.as_ref().map_or("", |about| about.event_id.as_str());
+        let id = record
+            .metadata
+            .as_ref()
+            .map_or("", |metadata| metadata.event_id.as_str());
         let id = percent_encode_header(id.as_bytes());
         let keys = self
             .secrets

@@ -30,7 +30,7 @@ fn item(value: Option<&'static [u8]>, headers: &[(&str, Option<&'static [u8]>)])
                 })
                 .collect(),
             timestamp_ms: 5,
-            about: Some(Box::new(EventMetadata {
+            metadata: Some(Box::new(EventMetadata {
                 event_id: "msg_2KWPBgLlAfxdpx2AI54pPJ85f4W".to_owned(),
                 id_scope: None,
                 event_type: None,
@@ -129,7 +129,7 @@ fn the_signature_matches_the_standard_webhooks_example() {
         ..requests(HttpBodyFormat::Payload, None)
     };
     let mut item = item(Some(b"{\"test\": 2432232314}"), &[]);
-    item.record.about.as_mut().unwrap().event_id = "msg_p5jXN8AQM9LWM0D4loKWxJek".to_owned();
+    item.record.metadata.as_mut().unwrap().event_id = "msg_p5jXN8AQM9LWM0D4loKWxJek".to_owned();
     let body = requests.build_body(std::slice::from_ref(&item)).unwrap();
     let headers = requests.build_headers(&[item], &body, 1_614_265_330);
     let text = |name| headers[name].to_str().unwrap();

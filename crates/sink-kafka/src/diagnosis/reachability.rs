@@ -73,7 +73,7 @@ impl ProducerContext for ReachabilityContext {
 /// Asks the configured brokers for the cluster's metadata, and tries the advertised addresses. This call blocks.
 pub(crate) fn fetch_cluster_metadata(
     kafka: &config::KafkaConfig,
-    patience: Duration,
+    timeout: Duration,
 ) -> Result<Metadata, UnreachableReason> {
     let watch = ReachabilityContext {
         brokers: BootstrapBrokers::from_config(kafka),
@@ -89,7 +89,7 @@ pub(crate) fn fetch_cluster_metadata(
     let client = TokenRenewingClient::new(client, kafka);
     let reports = NativeQueue::main_queue_of(client.client());
     let watch = client.context();
-    let deadline = Instant::now() + patience;
+    let deadline = Instant::now() + timeout;
     let mut limit = FIRST_ATTEMPT;
     while !limit.is_zero() {
         if let Ok(metadata) = client.client().fetch_metadata(None, limit) {

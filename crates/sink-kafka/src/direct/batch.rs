@@ -176,7 +176,7 @@ mod tests {
             .into_iter()
             .collect(),
             timestamp_ms,
-            about: None,
+            metadata: None,
             encoded_from: None,
         })
     }

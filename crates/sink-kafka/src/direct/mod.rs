@@ -104,7 +104,7 @@ impl DirectProducer {
     }
 
     /// `waiting` is the status while the step is slow.
-    fn begin(&self, goal: Goal, patience: Duration, waiting: Option<String>) -> TransactionTask {
+    fn begin(&self, goal: Goal, time_limit: Duration, waiting: Option<String>) -> TransactionTask {
         let (sender, mut reached) = oneshot::channel();
         let mut state = self.shared.lock();
         state.goal = Some(sender);
@@ -124,7 +124,7 @@ impl DirectProducer {
             }
         };
         tokio::spawn(async move {
-            timeout(patience, result)
+            timeout(time_limit, result)
                 .await
                 .unwrap_or(Err(Code::OperationTimedOut))
                 .map_err(to_transaction_error)
@@ -228,17 +228,17 @@ impl RecordProducer for DirectProducer {
         Ok(self.send_at_once(checkpoint, opaque)?)
     }
 
-    fn start_call(&mut self, call: TransactionCall, patience: Option<Duration>) -> TransactionTask {
+    fn start_call(&mut self, call: TransactionCall, time_limit: Option<Duration>) -> TransactionTask {
         let goal = match call {
             TransactionCall::Init => Goal::Fence,
             TransactionCall::Commit { .. } => Goal::Commit,
         };
         let waiting = call.still_waiting_text(&self.kafka.transactional_id, Code::OperationTimedOut);
-        self.begin(goal, patience.unwrap_or(Duration::MAX), Some(waiting))
+        self.begin(goal, time_limit.unwrap_or(Duration::MAX), Some(waiting))
     }
 
-    fn start_abort(&mut self, patience: Duration) -> TransactionTask {
-        self.begin(Goal::Abort, patience, None)
+    fn start_abort(&mut self, time_limit: Duration) -> TransactionTask {
+        self.begin(Goal::Abort, time_limit, None)
     }
 
     fn stop(&mut self) -> Vec<JoinHandle<()>> {

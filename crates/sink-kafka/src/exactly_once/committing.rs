@@ -158,7 +158,7 @@ impl KafkaTransactionState {
             value: Some(record.value.into()),
             headers: Default::default(),
             timestamp_ms: now_ms(),
-            about: None,
+            metadata: None,
             encoded_from: None,
         };
         let context = reports.client.context();
@@ -172,8 +172,8 @@ impl KafkaTransactionState {
             })
     }
 
-    fn start_call(&mut self, call: TransactionCall, reports: &DeliveryReportQueue, patience: Option<Duration>) {
-        let task = reports.lock_producer().start_call(call, patience);
+    fn start_call(&mut self, call: TransactionCall, reports: &DeliveryReportQueue, time_limit: Option<Duration>) {
+        let task = reports.lock_producer().start_call(call, time_limit);
         self.under_way = Some(RunningTransactionCall { call, task });
     }
 

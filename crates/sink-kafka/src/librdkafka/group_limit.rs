@@ -81,21 +81,17 @@ impl GroupLimit {
         self.in_flight -= 1;
         self.silent_since = now;
         // The spare group keeps the broker busy while an answer is on its way.
-        let (least, took) = (connections + 1, now - group.sent_at);
+        let (min, took) = (connections + 1, now - group.sent_at);
         // The estimate rises slowly, so that it follows a network that has become slower, but not one slow answer.
         let known = self.round_trip.unwrap_or(took);
-        let round_trip = took.min(if group.place <= least {
-            known + known / 16
-        } else {
-            known
-        });
+        let round_trip = took.min(if group.place <= min { known + known / 16 } else { known });
         self.round_trip = Some(round_trip);
         let prompt = round_trip + round_trip / 2 + TOLERATED_DELAY;
         self.limit = if took <= prompt {
             (self.limit + 1).min(MAX_GROUPS)
         } else {
             let answered_in_time = group.place as f64 * prompt.div_duration_f64(took);
-            self.limit.min(answered_in_time as usize).max(least)
+            self.limit.min(answered_in_time as usize).max(min)
         };
     }
 

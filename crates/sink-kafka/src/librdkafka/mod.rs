@@ -127,22 +127,22 @@ impl RecordProducer for LibrdkafkaProducer {
         Err(error.into())
     }
 
-    fn start_call(&mut self, call: TransactionCall, patience: Option<Duration>) -> TransactionTask {
+    fn start_call(&mut self, call: TransactionCall, timeout: Option<Duration>) -> TransactionTask {
         let (client, is_over, id) = (
             Arc::clone(&self.client),
             Arc::clone(&self.is_over),
             self.transactional_id.clone(),
         );
-        spawn_blocking(move || transactions::call_and_begin_next(call, &client, &id, &is_over, patience))
+        spawn_blocking(move || transactions::call_and_begin_next(call, &client, &id, &is_over, timeout))
     }
 
     fn stop_retrying_call(&mut self) {
         self.is_over.store(true, Ordering::Relaxed);
     }
 
-    fn start_abort(&mut self, patience: Duration) -> TransactionTask {
+    fn start_abort(&mut self, timeout: Duration) -> TransactionTask {
         let client = Arc::clone(&self.client);
-        spawn_blocking(move || transaction::abort(&**client, patience))
+        spawn_blocking(move || transaction::abort(&**client, timeout))
     }
 
     /// Other threads may hold the client for a while, and it would go on sending.

@@ -311,7 +311,7 @@ fn take_record_with_partition(record: &mut Record, partition: Option<i32>) -> Re
         value: record.value.take(),
         headers: mem::take(&mut record.headers),
         timestamp_ms: record.timestamp_ms,
-        about: None,
+        metadata: None,
         encoded_from: None,
     }
 }

@@ -14,19 +14,19 @@ use tailpost_clients::kafka::transaction::{TransactionError, TransactionErrorKin
 use crate::exactly_once::committing::{SLOW_CALL_THRESHOLD, TransactionCall};
 use crate::producer::Producer;
 
-/// Retries the call until its outcome is known, `is_over` is set or `patience` has elapsed.
+/// Retries the call until its outcome is known, `is_over` is set or `time_limit` has elapsed.
 pub(super) fn call_and_begin_next(
     call: TransactionCall,
     producer: &Producer,
     transactional_id: &str,
     is_over: &AtomicBool,
-    patience: Option<Duration>,
+    time_limit: Option<Duration>,
 ) -> Result<(), TransactionError> {
     let context = producer.context();
     let mut is_shown = false;
     transaction::retry_until_outcome_known(
         is_over,
-        patience,
+        time_limit,
         |timeout| try_call(call, producer, timeout),
         |error, waited| {
             is_shown |= waited >= SLOW_CALL_THRESHOLD

@@ -156,13 +156,13 @@ impl TopicLookup {
                 Some((Some(code), _)) => Code::from(code),
                 None => Code::UnknownTopicOrPartition,
             };
-            let patience = match code {
+            let timeout = match code {
                 Code::TopicAuthorizationFailed | Code::InvalidTopic => Duration::ZERO,
                 _ if self.was_missing && !is_created => Duration::ZERO,
                 _ if is_created || self.fetch_broker_settings(broker).may_create_topics => CREATION_TIMEOUT,
                 _ => PROPAGATION_TIMEOUT.saturating_sub(self.record_age),
             };
-            if missing_since.get_or_insert_with(Instant::now).elapsed() >= patience {
+            if missing_since.get_or_insert_with(Instant::now).elapsed() >= timeout {
                 return Ok((broker, Err(self.unusable_topic_error(&self.needed, code))));
             }
             sleep(ASK_AGAIN);

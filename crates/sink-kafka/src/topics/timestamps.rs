@@ -121,7 +121,7 @@ mod tests {
             value: None,
             headers: [].into(),
             timestamp_ms: NOW - age_ms,
-            about: None,
+            metadata: None,
             encoded_from: None,
         }
     }

@@ -75,7 +75,7 @@ fn encode_body(value: &[u8]) -> (Cow<'_, str>, Option<&'static str>) {
 
 /// An event without an ordering key is a group of its own, so that it waits for no other event.
 fn message_group_id(record: &Record) -> String {
-    let group = match record.about.as_ref().map(|about| &about.ordering) {
+    let group = match record.metadata.as_ref().map(|metadata| &metadata.ordering) {
         Some(OrderingKey::Key(key)) => key,
         Some(OrderingKey::Source) => &b"tailpost"[..],
         Some(OrderingKey::Unordered) | None => event_id(record).as_bytes(),
@@ -107,7 +107,7 @@ mod tests {
                 value: Some(Bytes::from(value.clone())),
                 headers: headers.into_iter().map(header).collect(),
                 timestamp_ms: 0,
-                about: None,
+                metadata: None,
                 encoded_from: None,
             };
             let (body, encoding) = encode_body(&value);

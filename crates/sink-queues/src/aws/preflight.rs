@@ -46,20 +46,20 @@ pub(crate) async fn check_aws_sink(
             continue;
         }
         let subject = sender.describe_destination(topic);
-        let about = subject.replace('`', "");
+        let metadata = subject.replace('`', "");
         let found = destination_has_receiver(&client, config, topic).await;
         if let Ok(false) = found {
             let text =
                 "has no confirmed subscription, so it acknowledges and drops each message. Remedy: subscribe first";
-            findings.push(Finding::warning(&about, text));
+            findings.push(Finding::warning(&metadata, text));
         }
         findings.push(match found {
-            Ok(_) if entry::is_fifo(topic) => Finding::good(about, "exists; FIFO keeps the order of each key"),
+            Ok(_) if entry::is_fifo(topic) => Finding::good(metadata, "exists; FIFO keeps the order of each key"),
             Ok(_) => Finding::warning(
-                about,
+                metadata,
                 "exists, and is not FIFO: consumers get messages in any order, and some twice",
             ),
-            Err(error) => lookup_failure_finding(config, about, &subject, &error),
+            Err(error) => lookup_failure_finding(config, metadata, &subject, &error),
         });
     }
     Ok(findings)
@@ -70,8 +70,8 @@ pub(crate) fn moved_headers_warning(config: &AwsConfig, pipeline: &Pipeline, sam
         .iter()
         .flat_map(|record| AwsEntry::new(record, config).attributes.moved);
     let moved = BTreeSet::from_iter(moved);
-    let about = format!("sink {}", pipeline.sink.id());
-    (!moved.is_empty()).then(|| Finding::warning(about, describe_moved_headers(moved.iter())))
+    let metadata = format!("sink {}", pipeline.sink.id());
+    (!moved.is_empty()).then(|| Finding::warning(metadata, describe_moved_headers(moved.iter())))
 }
 
 async fn destination_has_receiver(client: &AwsClient, config: &AwsConfig, topic: &str) -> Result<bool, CallError> {
@@ -85,18 +85,18 @@ async fn destination_has_receiver(client: &AwsClient, config: &AwsConfig, topic:
 }
 
 /// With `account`, sending needs no permission to look a queue or topic up.
-fn lookup_failure_finding(config: &AwsConfig, about: String, subject: &str, error: &CallError) -> Finding {
+fn lookup_failure_finding(config: &AwsConfig, metadata: String, subject: &str, error: &CallError) -> Finding {
     match error.cause() {
         Some(AwsErrorCause::NoPermission) => {
-            Finding::warning(about, "the credentials are valid, but may not look it up")
+            Finding::warning(metadata, "the credentials are valid, but may not look it up")
         }
         Some(AwsErrorCause::Missing) if config.service == AwsService::Sqs && config.account.is_some() => {
             Finding::warning(
-                about,
+                metadata,
                 "does not exist, or the role lacks `sqs:GetQueueUrl`, which sending does not need. Remedy: make sure that \
              the queue exists",
             )
         }
-        _ => Finding::bad(about, error.to_delivery_verdict(subject).reason()),
+        _ => Finding::bad(metadata, error.to_delivery_verdict(subject).reason()),
     }
 }

@@ -42,7 +42,7 @@ pub(crate) async fn check_nats_sink(
     }
     let mut streams: BTreeSet<String> = config.stream.iter().cloned().collect();
     for subject in topics {
-        let about = format!("subject {subject}");
+        let metadata = format!("subject {subject}");
         findings.push(
             match connection
                 .find_streams_for_subject(subject)
@@ -50,16 +50,16 @@ pub(crate) async fn check_nats_sink(
                 .map(|mut streams| streams.pop())
             {
                 Ok(Some(stream)) if config.stream.as_ref().is_some_and(|expected| *expected != stream) => Finding::bad(
-                    about,
+                    metadata,
                     format!("belongs to stream `{stream}`. Remedy: correct `stream` of the sink, or the subject"),
                 ),
                 Ok(Some(stream)) => {
                     let text = format!("belongs to stream `{stream}`");
                     streams.insert(stream);
-                    Finding::good(about, text)
+                    Finding::good(metadata, text)
                 }
-                Ok(None) => Finding::bad(about, no_stream_error_text(&name, subject)),
-                Err(error) => Finding::warning(about, format!("cannot ask for its stream: {error}")),
+                Ok(None) => Finding::bad(metadata, no_stream_error_text(&name, subject)),
+                Err(error) => Finding::warning(metadata, format!("cannot ask for its stream: {error}")),
             },
         );
     }
@@ -86,33 +86,33 @@ pub(crate) async fn check_nats_sink(
         if !connection.is_open() {
             connection = NatsConnection::connect(config).await?;
         }
-        let about = format!("stream {stream}");
+        let metadata = format!("stream {stream}");
         match connection.fetch_stream_settings(&stream).await {
             Ok(Some(settings)) => {
-                findings.extend(check_stream_settings(&about, &settings));
-                findings.push(check_ordered_batch_support(&about, config, &server, &settings));
+                findings.extend(check_stream_settings(&metadata, &settings));
+                findings.push(check_ordered_batch_support(&metadata, config, &server, &settings));
             }
-            Ok(None) => findings.push(Finding::bad(about, "does not exist. Remedy: create the stream")),
-            Err(error) => findings.push(Finding::warning(about, format!("cannot read its settings: {error}"))),
+            Ok(None) => findings.push(Finding::bad(metadata, "does not exist. Remedy: create the stream")),
+            Err(error) => findings.push(Finding::warning(metadata, format!("cannot read its settings: {error}"))),
         }
     }
     Ok(findings)
 }
 
 fn check_ordered_batch_support(
-    about: &str,
+    metadata: &str,
     config: &NatsConfig,
     server: &ServerInfo,
     stream: &StreamSettings,
 ) -> Finding {
     match choose_ordered_batch_method(config, server, stream) {
         Ok(_) if is_too_old_for_ordered_batches(server) => Finding::warning(
-            about,
+            metadata,
             "`runs_on_old_server`: a mirror of this stream can stop for good, and an event can overtake one that the \
              account's storage limit refuses. Remedy: upgrade to NATS 2.12.4 or later",
         ),
-        Ok(_) => Finding::good(about, "a busy key is sent in runs"),
-        Err(why) => Finding::good(about, format!("one event per round trip and key: {why}")),
+        Ok(_) => Finding::good(metadata, "a busy key is sent in runs"),
+        Err(why) => Finding::good(metadata, format!("one event per round trip and key: {why}")),
     }
 }
 
@@ -126,15 +126,15 @@ fn to_wildcard_subject(pattern: &str) -> String {
     Vec::from_iter(fixed.chain([">"])).join(".")
 }
 
-fn check_stream_settings(about: &str, stream: &StreamSettings) -> Vec<Finding> {
+fn check_stream_settings(metadata: &str, stream: &StreamSettings) -> Vec<Finding> {
     if stream.no_ack {
         return vec![Finding::bad(
-            about,
+            metadata,
             "acknowledges nothing. Remedy: switch its `no_ack` off",
         )];
     }
     if stream.sealed {
-        return vec![Finding::bad(about, "is sealed. Remedy: replace it by a new stream")];
+        return vec![Finding::bad(metadata, "is sealed. Remedy: replace it by a new stream")];
     }
     let age = Duration::from_nanos(stream.max_age);
     let window = Duration::from_nanos(stream.duplicate_window);
@@ -171,6 +171,6 @@ fn check_stream_settings(about: &str, stream: &StreamSettings) -> Vec<Finding> {
     let warnings = risks
         .into_iter()
         .filter(|(applies, _)| *applies)
-        .map(|(_, text)| Finding::warning(about, text));
-    [Finding::good(about, summary)].into_iter().chain(warnings).collect()
+        .map(|(_, text)| Finding::warning(metadata, text));
+    [Finding::good(metadata, summary)].into_iter().chain(warnings).collect()
 }

@@ -34,7 +34,11 @@ impl RequestSequencer {
         }
         let mut reused = None;
         for (at, item) in job.items.iter().enumerate() {
-            let scope = item.record.about.as_ref().and_then(|about| about.id_scope.as_deref());
+            let scope = item
+                .record
+                .metadata
+                .as_ref()
+                .and_then(|metadata| metadata.id_scope.as_deref());
             let id = self.hasher.hash_one((scope, event_id(&item.record)));
             let owner = self.older_ids.get(&id).copied().unwrap_or(item.seq);
             if *self.newer_ids.entry(id).or_insert(owner) != item.seq {

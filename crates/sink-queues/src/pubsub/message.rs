@@ -65,9 +65,9 @@ fn build_message(record: &Record) -> Result<PubsubMessage<'_>, DeliveryError> {
         data: BASE64_STANDARD.encode(record.value.as_deref().unwrap_or_default()),
         attributes: build_attributes(record),
         ordering_key: record
-            .about
+            .metadata
             .as_ref()
-            .and_then(|about| ordering_key_text(&about.ordering)),
+            .and_then(|metadata| ordering_key_text(&metadata.ordering)),
     };
     match find_broken_limit(&message) {
         Some(why) => reject(RecordFault::Refused, why),
@@ -153,7 +153,7 @@ mod tests {
             value: None,
             headers: headers.collect(),
             timestamp_ms: 0,
-            about: None,
+            metadata: None,
             encoded_from: None,
         };
         let body = build_publish_request([&record].into_iter()).map_err(|error| error.text)?;

@@ -39,19 +39,20 @@ pub(crate) async fn check_pubsub_sink(
     }];
     findings.extend(warn_of_global_endpoint(&api.endpoint, ordering));
     for topic in pipeline.dynamic_topic_patterns("FIELD").union(topics) {
-        let about = format!("Pub/Sub topic {topic}");
+        let metadata = format!("Pub/Sub topic {topic}");
         if !PubsubConfig::is_valid_topic_name(topic) {
             findings.push(Finding::bad(
-                about,
+                metadata,
                 format!(
                     "is not valid. Remedy: give the processor a name of {}",
                     PubsubConfig::NAME
                 ),
             ));
         } else if topics.contains(topic) {
-            let checked = check_topic(&api, topic, ordering, &about).await;
+            let checked = check_topic(&api, topic, ordering, &metadata).await;
             findings.push(
-                checked.unwrap_or_else(|error| Finding::bad(about, error.to_delivery_verdict("the service").reason())),
+                checked
+                    .unwrap_or_else(|error| Finding::bad(metadata, error.to_delivery_verdict("the service").reason())),
             );
         }
     }
@@ -77,9 +78,9 @@ async fn check_topic(
     api: &PubsubApi,
     topic: &str,
     ordering: &OrderingConfig,
-    about: &str,
+    metadata: &str,
 ) -> Result<Finding, CallError> {
-    let finding = find_readers(api, topic, ordering).await?.to_finding(about);
+    let finding = find_readers(api, topic, ordering).await?.to_finding(metadata);
     if !api.is_emulator() {
         // This question needs no permission.
         let question = json!({"permissions": [PUBLISH]}).to_string();
@@ -88,7 +89,7 @@ async fn check_topic(
             .await?;
         if answer["permissions"][0] != PUBLISH {
             let text = "does not exist, or the account may not publish to it. Remedy: give it the role `roles/pubsub.publisher`";
-            return Ok(Finding::bad(about, text));
+            return Ok(Finding::bad(metadata, text));
         }
     }
     Ok(finding)
@@ -105,23 +106,23 @@ pub(super) enum Readers {
 }
 
 impl Readers {
-    pub(super) fn to_finding(&self, about: &str) -> Finding {
+    pub(super) fn to_finding(&self, metadata: &str) -> Finding {
         match self {
             Self::Unknown => Finding::good(
-                about,
+                metadata,
                 "takes the account's messages; its subscriptions are hidden without `roles/pubsub.viewer`",
             ),
             Self::Nobody => Finding::warning(
-                about,
+                metadata,
                 "has no subscription, so it acknowledges each message, and nobody gets it. Remedy: subscribe, and replay the \
                  events that were sent before. If the topic has a retention, the subscription can seek back instead",
             ),
             Self::OnlyUnordered => Finding::warning(
-                about,
+                metadata,
                 "has no subscription with message ordering, so consumers get a key's events in any order. Remedy: \
                  subscribe with --enable-message-ordering, or set `ordering: none`",
             ),
-            Self::Subscribed => Finding::good(about, "exists, and has a subscription"),
+            Self::Subscribed => Finding::good(metadata, "exists, and has a subscription"),
         }
     }
 }

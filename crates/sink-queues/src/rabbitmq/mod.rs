@@ -264,7 +264,10 @@ impl RabbitmqClient {
             .with_delivery_mode(if self.config.persistent { 2 } else { 1 })
             .with_timestamp(u64::try_from(record.timestamp_ms / 1000).unwrap_or(0))
             .with_headers(headers);
-        let event_type = record.about.as_ref().and_then(|about| about.event_type.as_deref());
+        let event_type = record
+            .metadata
+            .as_ref()
+            .and_then(|metadata| metadata.event_type.as_deref());
         match event_type.filter(|event_type| event_type.len() <= SHORT) {
             Some(event_type) => properties.with_type(event_type.into()),
             None => properties,

@@ -29,20 +29,20 @@ pub(crate) async fn check_rabbitmq_sink(
         None => Vec::new(),
     };
     for (kind, name) in names {
-        let about = format!("{kind} {name}");
+        let metadata = format!("{kind} {name}");
         if name.len() > SHORT {
             findings.push(Finding::bad(
-                about,
+                metadata,
                 format!("the name is too long: expected at most {SHORT} bytes"),
             ));
             continue;
         }
         findings.push(match check_queue_or_exchange_exists(&connection, kind, &name).await {
-            Ok(()) => Finding::good(about, "exists"),
+            Ok(()) => Finding::good(metadata, "exists"),
             Err(error) if error.to_string().contains("NOT_FOUND") => {
-                Finding::bad(about, "does not exist. Remedy: create it")
+                Finding::bad(metadata, "does not exist. Remedy: create it")
             }
-            Err(error) => Finding::warning(about, format!("cannot ask whether it exists: {error}")),
+            Err(error) => Finding::warning(metadata, format!("cannot ask whether it exists: {error}")),
         });
     }
     Ok(findings)

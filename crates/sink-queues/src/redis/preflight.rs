@@ -42,17 +42,17 @@ pub(crate) async fn check_redis_sink(
         else {
             continue;
         };
-        let about = format!("stream {stream}");
+        let metadata = format!("stream {stream}");
         findings.push(
             match (
                 entry::require_stream_or_missing_key(&stream, &answer),
                 reply_text(&answer).as_deref(),
             ) {
-                (Err(error), _) => Finding::bad(about, error.text),
+                (Err(error), _) => Finding::bad(metadata, error.text),
                 (Ok(()), Some("none")) => {
-                    Finding::good(about, "does not exist; it is created when the first event comes")
+                    Finding::good(metadata, "does not exist; it is created when the first event comes")
                 }
-                (Ok(()), _) => Finding::good(about, "exists"),
+                (Ok(()), _) => Finding::good(metadata, "exists"),
             },
         );
     }

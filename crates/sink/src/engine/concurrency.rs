@@ -12,8 +12,8 @@ const OVERLOAD_COOLDOWN: Duration = Duration::from_secs(30);
 #[derive(Debug, Clone, Copy)]
 pub struct ConcurrencyLimit {
     pub(super) limit: usize,
-    least: usize,
-    most: usize,
+    min: usize,
+    max: usize,
     overloaded_at: Option<Instant>,
 }
 
@@ -22,11 +22,11 @@ impl ConcurrencyLimit {
         Self::adaptive(limit, limit)
     }
 
-    pub fn adaptive(least: usize, most: usize) -> Self {
+    pub fn adaptive(min: usize, max: usize) -> Self {
         Self {
-            limit: least,
-            least,
-            most,
+            limit: min,
+            min,
+            max,
             overloaded_at: None,
         }
     }
@@ -34,12 +34,12 @@ impl ConcurrencyLimit {
     /// The limit grows only while requests use it, because an unused limit is not proven.
     pub(super) fn record_fast_response(&mut self, running: usize, now: Instant) {
         if 2 * running > self.limit && self.overloaded_at.is_none_or(|at| now >= at + OVERLOAD_COOLDOWN) {
-            self.limit = (self.limit + 1).min(self.most);
+            self.limit = (self.limit + 1).min(self.max);
         }
     }
 
     pub(super) fn record_slow_or_failed_attempt(&mut self, now: Instant) {
-        (self.limit, self.overloaded_at) = ((self.limit / 2).max(self.least), Some(now));
+        (self.limit, self.overloaded_at) = ((self.limit / 2).max(self.min), Some(now));
     }
 }
 

@@ -456,14 +456,14 @@ impl<C: TargetClient> Dispatcher<C> {
         }
         let retry = retry_limits::job_retry_settings(&self.retry, &job);
         let attempts = job.attempts;
-        let most = retry.max_attempts;
+        let max = retry.max_attempts;
         let is_batch = job.items.len() > 1;
         job.failures.count(how, is_batch);
         // Limit a batch's attempts even if retries are unlimited, so that one bad event cannot block the others for
         // ever.
-        let is_enough = most
+        let is_enough = max
             .or(is_batch.then_some(BATCH_ATTEMPTS))
-            .is_some_and(|most| job.failures.toward_max_attempts() >= most);
+            .is_some_and(|max| job.failures.toward_max_attempts() >= max);
         // Retry settings from the file or the event keep their meaning.
         let is_known_missing =
             how == AttemptFailure::Missing && self.missing.has_all_topics_of(&job) && retry == RetryConfig::default();
@@ -511,10 +511,10 @@ impl<C: TargetClient> Dispatcher<C> {
             key: first
                 .and_then(|item| item.record.unencoded_key())
                 .map(|key| one_line_excerpt(key)),
-            event_id: first.and_then(|item| Some(one_line_excerpt(item.record.about.as_ref()?.event_id.as_bytes()))),
+            event_id: first.and_then(|item| Some(one_line_excerpt(item.record.metadata.as_ref()?.event_id.as_bytes()))),
             answer: said,
         };
-        let is_news = !self.retried.has_job_with_error(&why);
+        let has_changed = !self.retried.has_job_with_error(&why);
         if let Some(before) = job.trouble.replace(trouble.clone()) {
             self.retried.remove(&before);
         }
@@ -525,10 +525,10 @@ impl<C: TargetClient> Dispatcher<C> {
         // The level of a log line must be a constant.
         let error = &*why;
         let message = "the delivery failed and will be retried";
-        if is_news {
-            tracing::warn!(error, attempts, most, events, wait_ms, "{message}");
+        if has_changed {
+            tracing::warn!(error, attempts, most = max, events, wait_ms, "{message}");
         } else {
-            tracing::debug!(error, attempts, most, events, wait_ms, "{message}");
+            tracing::debug!(error, attempts, most = max, events, wait_ms, "{message}");
         }
         if self.is_job_cancelled(&job) {
             self.fail_cancelled_job(job);

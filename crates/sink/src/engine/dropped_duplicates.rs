@@ -21,9 +21,9 @@ impl DroppedDuplicates {
         // A counter can give two events one id, so such a row must stay even if it may have been sent before.
         let is_counted = |record: &Record| {
             record
-                .about
+                .metadata
                 .as_ref()
-                .is_some_and(|about| about.event_id.parse::<i64>().is_ok())
+                .is_some_and(|metadata| metadata.event_id.parse::<i64>().is_ok())
         };
         job.items
             .iter()
@@ -62,9 +62,9 @@ impl DroppedDuplicates {
             tracing::warn!(
                 topic = one_line_excerpt(record.topic.as_bytes()),
                 event_id = record
-                    .about
+                    .metadata
                     .as_ref()
-                    .map(|about| one_line_excerpt(about.event_id.as_bytes())),
+                    .map(|metadata| one_line_excerpt(metadata.event_id.as_bytes())),
                 spared = (spared > 0).then_some(spared),
                 "the target dropped an event as a repeat at its first sending, because another message has its id. \
                  Remedy: if another pipeline uses the same ids, or a restore or TRUNCATE has set their counter back, \

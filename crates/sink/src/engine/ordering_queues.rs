@@ -51,15 +51,15 @@ impl QueuedRecord {
 
     pub(super) fn retry_overrides(&self) -> RetryOverrides {
         self.record
-            .about
+            .metadata
             .as_deref()
-            .map(|about| about.retry)
+            .map(|metadata| metadata.retry)
             .unwrap_or_default()
     }
 
     pub(super) fn ordering_key(&self) -> OrderingKey {
-        let about = self.record.about.as_deref();
-        about.map_or(OrderingKey::Unordered, |about| about.ordering.clone())
+        let metadata = self.record.metadata.as_deref();
+        metadata.map_or(OrderingKey::Unordered, |metadata| metadata.ordering.clone())
     }
 }
 
@@ -232,7 +232,7 @@ impl OrderingQueues {
     ) -> Option<DeliveryJob> {
         let per_key = match self.limits.per_key {
             RecordsPerKey::Unlimited | RecordsPerKey::OnlyThatKey => usize::MAX,
-            RecordsPerKey::AtMost(most) => most,
+            RecordsPerKey::AtMost(max) => max,
             RecordsPerKey::OneOrRun { .. } => 1,
         };
         let mut job = DeliveryJob::default();
@@ -436,7 +436,7 @@ mod tests {
                 value: Some(Bytes::from_static(b"12345")),
                 headers: [].into(),
                 timestamp_ms: 0,
-                about: Some(Box::new(EventMetadata {
+                metadata: Some(Box::new(EventMetadata {
                     event_id: seq.to_string(),
                     id_scope: None,
                     event_type: None,

@@ -90,15 +90,15 @@ impl RetriedJobs {
     /// A summary of all retries for the status, with the error of the job that has the most attempts; `None` if there
     /// are no retries.
     pub(super) fn status_summary(&self) -> Option<(SinkRetry, &str)> {
-        let most = self.jobs.first()?;
+        let max = self.jobs.first()?;
         let retry = SinkRetry {
-            attempts: most.attempts.0,
-            at: most.at,
+            attempts: max.attempts.0,
+            at: max.at,
             keys: self.keys as u64,
             is_reached: self.unreached == 0,
-            is_denied: most.is_denied.0,
+            is_denied: max.is_denied.0,
         };
-        Some((retry, &*most.why))
+        Some((retry, &*max.why))
     }
 }
 

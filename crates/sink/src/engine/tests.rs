@@ -85,7 +85,7 @@ async fn outcome_with_settings(
             tokio::time::sleep(Duration::from_secs(60)).await;
             continue;
         }
-        let about = EventMetadata {
+        let metadata = EventMetadata {
             event_id: (*name).to_owned(),
             id_scope: None,
             event_type: None,
@@ -102,7 +102,7 @@ async fn outcome_with_settings(
             value: None,
             headers: [].into(),
             timestamp_ms: 0,
-            about: Some(Box::new(about)),
+            metadata: Some(Box::new(metadata)),
             encoded_from: None,
         };
         sink.send(Seq(seq), OutgoingRecord::Record(record)).unwrap();

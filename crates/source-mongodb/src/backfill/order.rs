@@ -13,7 +13,7 @@ use tailpost_source::TableError;
 use crate::{Collection, MongodbError, MongodbServer};
 
 pub(super) const KEY: &str = MongodbSourceConfig::KEY;
-/// The most documents that are searched for a doubtful order.
+/// The most documents that are searched for a uncertain order.
 const MAX_SEARCHED: u32 = 1_000_000;
 
 pub(crate) struct DocumentOrder {
@@ -109,7 +109,7 @@ impl DocumentOrder {
 
     /// Says that the order of writing cannot be known; `None` if it can. ObjectIds show it only to the second, unless
     /// one process has made them. Numbers are taken as a counter.
-    pub(crate) async fn find_doubt(
+    pub(crate) async fn find_risk(
         &self,
         server: &MongodbServer,
         collection: &Collection,

@@ -25,14 +25,14 @@ pub(crate) struct CollectionToRead {
 }
 
 impl CollectionToRead {
-    pub(crate) async fn find_doubt(
+    pub(crate) async fn find_risk(
         &self,
         server: &MongodbServer,
         config: &MongodbSourceConfig,
     ) -> Result<Option<String>, MongodbError> {
         let aggregate = config.outbox_fields.fields_for_table(&self.table).aggregate;
         self.order
-            .find_doubt(server, &self.collection, self.wanted.clone(), aggregate)
+            .find_risk(server, &self.collection, self.wanted.clone(), aggregate)
             .await
     }
 }

@@ -44,8 +44,8 @@ pub(super) async fn check_existing_documents(
                     } else {
                         Finding::good(EXISTING, text)
                     };
-                let ordered = match planned.find_doubt(server, config).await? {
-                    Some(doubt) => Finding::warning(BACKFILL, doubt),
+                let ordered = match planned.find_risk(server, config).await? {
+                    Some(risk) => Finding::warning(BACKFILL, risk),
                     None => Finding::good(BACKFILL, format!("`{name}` is read in the order of {order}")),
                 };
                 Ok::<_, SourceError>([counted, ordered])

@@ -3,7 +3,7 @@
 use bson::oid::ObjectId;
 use bson::{DateTime, Document, doc};
 use tailpost_backfill::refill::bounds::{OutboxPast, RowBound};
-use tailpost_backfill::refill::doubts::{OutboxOutlook, OutboxTraits, OutboxWords, RowsToRefill};
+use tailpost_backfill::refill::risks::{OutboxOutlook, OutboxTraits, OutboxWords, RowsToRefill};
 use tailpost_backfill::refill::survey::{PipelinePast, RefillOutlook, RefillSurvey};
 use tailpost_config::{MongodbSourceConfig, MongodbStart};
 use tailpost_core::position::RowsBeforeGap;
@@ -115,7 +115,7 @@ pub(crate) async fn look_ahead(
             });
             Ok::<_, SourceError>(OutboxOutlook {
                 traits,
-                doubts: Vec::from_iter(old),
+                risks: Vec::from_iter(old),
             })
         });
     }
@@ -140,8 +140,8 @@ impl SurveyedCollection<'_> {
         let collection = &self.planned.collection;
         let fields = self.config.outbox_fields.fields_for_table(&self.planned.table);
         let is_named = !collection.named_order(self.past.pipeline).is_empty();
-        let flaw = if is_named {
-            self.planned.find_doubt(self.server, self.config).await?
+        let ambiguity = if is_named {
+            self.planned.find_risk(self.server, self.config).await?
         } else {
             None
         };
@@ -150,7 +150,7 @@ impl SurveyedCollection<'_> {
             words: &WORDS,
             has_event_ids: fields.id.is_none_or(|id| id.name().is_some()),
             has_known_order: is_named,
-            order_flaw: flaw.map(Diagnosis::from_message),
+            order_ambiguity: ambiguity.map(Diagnosis::from_message),
             expires: collection.is_capped || self.server.has_ttl_index(collection).await?,
         })
     }

@@ -45,7 +45,7 @@ impl RowSampler for DocumentSampler {
         let documents = match parse_filter(wanted.condition.unwrap_or(BackfillConfig::EVERY_ROW)) {
             Ok(filter) => {
                 self.server
-                    .read_last_matches(&collection, filter, wanted.most as u32, wanted.max_bytes)
+                    .read_last_matches(&collection, filter, wanted.max as u32, wanted.max_bytes)
                     .await
             }
             Err(error) => Err(error),
@@ -53,7 +53,7 @@ impl RowSampler for DocumentSampler {
         let mut decoder = DocumentDecoder::new(&self.config);
         let rows = documents.map(|documents| SampledRows {
             count: documents.len(),
-            is_complete: documents.len() < wanted.most
+            is_complete: documents.len() < wanted.max
                 && documents
                     .iter()
                     .map(|document| document.as_bytes().len())

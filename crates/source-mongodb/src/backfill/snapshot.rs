@@ -169,9 +169,9 @@ impl Snapshot for DocumentSnapshot<'_> {
     async fn list_rows(&mut self) -> Result<(), SourceError> {
         for planned in with_progress("listing the documents", &self.collections) {
             if self.warns_of_order
-                && let Some(doubt) = planned.find_doubt(&self.server, self.config).await?
+                && let Some(risk) = planned.find_risk(&self.server, self.config).await?
             {
-                tracing::warn!("{doubt}");
+                tracing::warn!("{risk}");
             }
             while let Err(error) = list_keys(&self.server, planned, self.time, &mut self.keys).await {
                 if !may_try_without_snapshot(&mut self.time, &error) {

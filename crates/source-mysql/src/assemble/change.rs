@@ -120,7 +120,7 @@ impl BinlogAssembler {
         let mut differences = 0_u64;
         walk.enable_raw_bytes_fallback();
         while let Some(row) = walk.next() {
-            let flaws = walk.has_undecodable_cells().then(|| walk.take_cell_errors());
+            let reasons = walk.has_undecodable_cells().then(|| walk.take_cell_errors());
             if self.should_skip_partial_json(group, name, &row)? {
                 differences += 1;
                 group.assign_row_numbers(name, 1);
@@ -157,12 +157,12 @@ impl BinlogAssembler {
                     after: row.after,
                 })
             };
-            if plan.flaw.is_some() || flaws.is_some() {
+            if plan.unreadable_reason.is_some() || reasons.is_some() {
                 change = plan
-                    .flaw
+                    .unreadable_reason
                     .iter()
                     .cloned()
-                    .chain(flaws.into_iter().flatten())
+                    .chain(reasons.into_iter().flatten())
                     .fold(change, Change::with_unreadable_reason);
             }
             self.push_change(group, name, selection, index, change)?;

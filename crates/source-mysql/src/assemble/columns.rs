@@ -75,7 +75,7 @@ impl BinlogAssembler {
             .build_decode_plan_from_columns(asked.id, &asked.map, &resolved)
             .map_err(|failure| self.error_from_decode_plan_failure(&asked.table, failure))?;
         // Do not save the columns of a reread transaction: they are older than the current position.
-        if resolved.flaw.is_none() && self.group.as_ref().is_some_and(|group| !group.done) {
+        if resolved.unreadable_reason.is_none() && self.group.as_ref().is_some_and(|group| !group.done) {
             self.history.track_table(asked.table.clone(), resolved.table);
             self.store_table_columns_in_position();
         }
@@ -125,12 +125,12 @@ impl BinlogAssembler {
                 self.tables
                     .table_role(split_schema_and_table(name).0, split_schema_and_table(name).1)
             };
-            self.news.has_ddl |=
+            self.notices.has_ddl |=
                 matches!(ddl, Ddl::DropSchema { .. }) || ddl.tables().into_iter().any(|name| selection(name).is_some());
             if let Ddl::Create { table, .. } | Ddl::CreateLike { table, .. } = &ddl
                 && selection(table).is_some()
             {
-                self.news.created = Some(table.clone());
+                self.notices.created = Some(table.clone());
             }
             match &ddl {
                 Ddl::Rename { from, to } => {

@@ -87,7 +87,7 @@ pub(crate) struct BinlogAssembler {
     large: Option<Box<LargeRows>>,
     history: SchemaTracker,
     pub(crate) renamed_outboxes: RenamedOutboxes,
-    news: TableChangeNotices,
+    notices: TableChangeNotices,
     /// The GTIDs that were read while the position was still a file and an offset.
     seen_gtids: GtidSet,
     gtid_switch: Option<GtidSwitch>,
@@ -162,7 +162,7 @@ impl BinlogAssembler {
             unknown_table: None,
             large: None,
             renamed_outboxes: RenamedOutboxes::default(),
-            news: TableChangeNotices::default(),
+            notices: TableChangeNotices::default(),
             seen_gtids: GtidSet::new(),
             gtid_switch: None,
             events: VecDeque::new(),
@@ -274,7 +274,7 @@ impl BinlogAssembler {
     }
 
     pub(crate) fn take_ddl_notices(&mut self) -> TableChangeNotices {
-        mem::take(&mut self.news)
+        mem::take(&mut self.notices)
     }
 
     /// Processes the next part of an oversized event or a compressed transaction. Returns `false` if more data from the

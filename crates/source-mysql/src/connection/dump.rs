@@ -26,14 +26,14 @@ pub(crate) fn session_setup_statements(flavor: Flavor, base: &MysqlBase, stall_t
     let heartbeat = HEARTBEAT_INTERVAL.as_nanos();
     // The server closes the connection if we read nothing for this many seconds. The value is high enough that we close
     // it first.
-    let patience = stall_timeout.as_secs().saturating_mul(2).clamp(120, 31_536_000);
+    let timeout = stall_timeout.as_secs().saturating_mul(2).clamp(120, 31_536_000);
     let mut settings = vec![
         // The server refuses a binlog reader that does not declare support for checksums.
         "SET @master_binlog_checksum = 'CRC32', @source_binlog_checksum = 'CRC32'".to_owned(),
         format!("SET @master_heartbeat_period = {heartbeat}, @source_heartbeat_period = {heartbeat}"),
         // Request English messages, because only the message text tells why the server refuses to stream.
         "SET SESSION lc_messages = 'en_US'".to_owned(),
-        format!("SET SESSION net_write_timeout = {patience}"),
+        format!("SET SESSION net_write_timeout = {timeout}"),
     ];
     if flavor == Flavor::Mariadb {
         // Capability 4 declares support for GTID events. Without it, MariaDB sends them as BEGIN.

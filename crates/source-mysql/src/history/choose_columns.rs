@@ -77,20 +77,23 @@ fn choose_columns_after_unlogged_alter(
         (Some(Ordering::Greater), ..) | (Some(Ordering::Equal), true, false) => traced,
         (Some(Ordering::Less), false, _) | (Some(Ordering::Equal), false, true) => kept.into(),
         _ => {
-            let mut doubtful = traced.flaw.and_then(|flaw| flaw.columns).unwrap_or_default();
+            let mut uncertain = traced
+                .unreadable_reason
+                .and_then(|unreadable_reason| unreadable_reason.columns)
+                .unwrap_or_default();
             let mut columns = Vec::new();
             for (kept, traced) in kept.columns.into_iter().zip(traced.table.columns) {
                 let is_same = kept.is_named(&traced.name);
                 if !is_same {
-                    doubtful.extend([kept.name.clone(), traced.name]);
+                    uncertain.extend([kept.name.clone(), traced.name]);
                 }
                 columns.push(is_same.then_some(kept));
             }
-            doubtful.sort();
-            doubtful.dedup();
+            uncertain.sort();
+            uncertain.dedup();
             ResolvedColumns::with_unknown_columns(
                 columns,
-                Some(doubtful),
+                Some(uncertain),
                 "an ALTER TABLE that is missing from the binlog may have run before or after the row was written",
             )
         }

@@ -47,20 +47,27 @@ pub(crate) struct MapWithoutColumnNames {
 pub(crate) struct ResolvedColumns {
     pub(crate) table: KeptTable,
     /// Set if the names of some columns could not be determined.
-    pub(crate) flaw: Option<UnreadableReason>,
+    pub(crate) unreadable_reason: Option<UnreadableReason>,
 }
 
 impl From<KeptTable> for ResolvedColumns {
     fn from(table: KeptTable) -> Self {
-        Self { table, flaw: None }
+        Self {
+            table,
+            unreadable_reason: None,
+        }
     }
 }
 
 impl ResolvedColumns {
-    /// Builds a result in which each unknown (`None`) column is named by its number. `doubtful` lists the possible
+    /// Builds a result in which each unknown (`None`) column is named by its number. `uncertain` lists the possible
     /// names of those columns; `None` means any name.
-    fn with_unknown_columns(columns: Vec<Option<DescribedColumn>>, doubtful: Option<Vec<String>>, cause: &str) -> Self {
-        let which = doubtful.as_ref().map_or_else(
+    fn with_unknown_columns(
+        columns: Vec<Option<DescribedColumn>>,
+        uncertain: Option<Vec<String>>,
+        cause: &str,
+    ) -> Self {
+        let which = uncertain.as_ref().map_or_else(
             || "the table's columns".to_owned(),
             |names| format!("the columns `{}`", names.join("`, `")),
         );
@@ -78,8 +85,8 @@ impl ResolvedColumns {
                 columns: numbered.collect(),
                 ..KeptTable::default()
             },
-            flaw: Some(UnreadableReason {
-                columns: doubtful,
+            unreadable_reason: Some(UnreadableReason {
+                columns: uncertain,
                 reason,
             }),
         }

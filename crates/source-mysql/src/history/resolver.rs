@@ -36,7 +36,7 @@ pub(crate) struct ColumnNameResolver {
 #[derive(Debug)]
 pub(crate) struct UnresolvableRows {
     pub table: String,
-    pub flaw: UnreadableReason,
+    pub unreadable_reason: UnreadableReason,
     pub from: BinlogCoordinates,
     /// The start position that skips these rows.
     pub behind: BinlogCoordinates,
@@ -239,9 +239,11 @@ impl ColumnNameResolver {
                 .skip(applied)
                 .for_each(|(_, ddl)| apply_ddl::apply_ddl(&mut tables, ddl));
             applied = count;
-            let ResolvedColumns { table, flaw } =
-                self.resolve_columns(asked, tables.get(&asked.table).cloned()).await?;
-            let Some(flaw) = flaw else {
+            let ResolvedColumns {
+                table,
+                unreadable_reason,
+            } = self.resolve_columns(asked, tables.get(&asked.table).cloned()).await?;
+            let Some(unreadable_reason) = unreadable_reason else {
                 tables.insert(asked.table.clone(), table);
                 continue;
             };
@@ -249,7 +251,7 @@ impl ColumnNameResolver {
             let behind = next_map.map_or(&end, |next| &next.start).clone();
             flawed.push(UnresolvableRows {
                 table: asked.table.clone(),
-                flaw,
+                unreadable_reason,
                 from: asked.start.clone(),
                 behind,
             });

@@ -20,7 +20,7 @@ pub(super) struct InferredColumns {
     loose: Vec<FormerColumn>,
     pub(super) charset: Option<String>,
     /// The binlog position after the earliest statement that made the column order uncertain.
-    doubt: Option<BinlogCoordinates>,
+    risk: Option<BinlogCoordinates>,
 }
 
 #[derive(Debug, Clone)]
@@ -48,7 +48,7 @@ impl From<KeptTable> for InferredColumns {
             ordered: table.columns.into_iter().map(FormerColumn::from).collect(),
             loose: Vec::new(),
             charset: table.charset,
-            doubt: None,
+            risk: None,
         }
     }
 }
@@ -135,7 +135,7 @@ impl InferredColumns {
                 Some(AlterClause::Add { if_missing: false, .. }) => continue,
                 Some(AlterClause::Add { .. }) => {
                     former.is_optional = true;
-                    before.doubt = Some(place.clone());
+                    before.risk = Some(place.clone());
                 }
                 Some(AlterClause::Rename { name, .. }) => former.column.name.clone_from(name),
                 Some(AlterClause::Redefine { name, definition, .. }) => {
@@ -146,7 +146,7 @@ impl InferredColumns {
                     }
                     if definition.place.is_some() {
                         is_loose = true;
-                        before.doubt = Some(place.clone());
+                        before.risk = Some(place.clone());
                     }
                 }
                 _ => {}
@@ -167,7 +167,7 @@ impl InferredColumns {
                         is_optional: *if_exists,
                         ..DescribedColumn::untyped(name.clone()).into()
                     });
-                    before.doubt = Some(place.clone());
+                    before.risk = Some(place.clone());
                 }
                 AlterClause::DefaultCharset(_) => before.charset = None,
                 AlterClause::ConvertTo(_) => {
@@ -190,7 +190,7 @@ impl InferredColumns {
 
     /// Whether the place and type of every column are known.
     pub(super) fn are_columns_fully_known(&self) -> bool {
-        self.doubt.is_none()
+        self.risk.is_none()
             && self
                 .all_columns()
                 .all(|former| !former.is_redefined && !former.column.lacks_charset())
@@ -220,7 +220,7 @@ impl InferredColumns {
             .filter(|count| map.may_have_only_hidden_columns_from(*count));
         let candidates = visible_counts.find_map(|count| self.possible_former_columns_by_index(map, count))?;
         let all: Vec<&FormerColumn> = self.all_columns().collect();
-        let mut doubtful = BTreeSet::new();
+        let mut uncertain = BTreeSet::new();
         let mut columns = Vec::new();
         for (index, candidates) in candidates.iter().enumerate() {
             let candidates: Vec<_> = candidates.iter().filter_map(|candidate| all.get(*candidate)).collect();
@@ -228,16 +228,16 @@ impl InferredColumns {
                 [only] if only.is_redefined => Some(map.column_before_alter(index, &only.column)),
                 [only] => Some(only.column.clone()),
                 _ => {
-                    doubtful.extend(candidates.iter().map(|former| former.column.name.clone()));
+                    uncertain.extend(candidates.iter().map(|former| former.column.name.clone()));
                     None
                 }
             });
         }
-        Some(match self.doubt.as_ref().filter(|_| !doubtful.is_empty()) {
+        Some(match self.risk.as_ref().filter(|_| !uncertain.is_empty()) {
             Some(place) => {
                 let cause =
                     format!("the ALTER TABLE that ends at {place} does not show the previous order of the columns");
-                ResolvedColumns::with_unknown_columns(columns, Some(doubtful.into_iter().collect()), &cause)
+                ResolvedColumns::with_unknown_columns(columns, Some(uncertain.into_iter().collect()), &cause)
             }
             None => KeptTable {
                 columns: columns.into_iter().collect::<Option<_>>()?,

@@ -63,7 +63,7 @@ pub(crate) struct MysqlMonitor {
 /// The binlog stream's handle for reading the monitor's observations.
 #[derive(Debug)]
 pub(crate) struct MonitorHandle {
-    news: watch::Receiver<MysqlObservation>,
+    observations: watch::Receiver<MysqlObservation>,
     lock: LockStatusView,
 }
 
@@ -79,13 +79,13 @@ impl MysqlMonitor {
         awaits_gtids: bool,
         horizons: Option<HorizonWatch>,
     ) -> (Self, MonitorHandle) {
-        let (observed, news) = watch::channel(MysqlObservation {
+        let (observed, observations) = watch::channel(MysqlObservation {
             lock: LockState::Held(held.last_verified_at()),
             log_end: None,
             wait_point,
             gtid_switch: None,
         });
-        let lock = LockStatusView(news.clone());
+        let lock = LockStatusView(observations.clone());
         (
             Self {
                 held,
@@ -94,7 +94,7 @@ impl MysqlMonitor {
                 awaits_gtids,
                 horizons,
             },
-            MonitorHandle { news, lock },
+            MonitorHandle { observations, lock },
         )
     }
 
@@ -214,17 +214,17 @@ pub(crate) async fn query_executed_gtids_and_log_end(
 
 impl MonitorHandle {
     pub(crate) fn semi_sync_wait_point(&self) -> Option<SemiSyncWaitPoint> {
-        self.news.borrow().wait_point
+        self.observations.borrow().wait_point
     }
 
     pub(crate) fn executed_gtids_and_log_end(&self) -> Option<GtidSwitch> {
-        self.news.borrow().gtid_switch.clone()
+        self.observations.borrow().gtid_switch.clone()
     }
 
     /// Waits for a new observation from the monitor. Returns at once if the monitor has ended. Cancel safe.
     pub(crate) async fn wait_for_status_update(&mut self) {
         // Ignore the error: the caller's next lock check detects that the monitor has ended.
-        let _ = self.news.changed().await;
+        let _ = self.observations.changed().await;
     }
 
     /// Returns a separate view of the lock, which can be used while [`MonitorHandle::wait_for_status_update`] is awaited.
@@ -234,7 +234,7 @@ impl MonitorHandle {
 
     /// The end of the binlog as the server last reported it.
     pub(crate) fn log_end(&self) -> Option<ReportedBinlogEnd> {
-        self.news.borrow().log_end
+        self.observations.borrow().log_end
     }
 
     /// Waits until the monitor has checked the lock again.
@@ -242,9 +242,9 @@ impl MonitorHandle {
     /// # Errors
     /// Returns [`MysqlError::LockLost`] if the lock is lost.
     pub(crate) async fn recheck_lock(&mut self) -> Result<(), MysqlError> {
-        let before = self.news.borrow_and_update().lock.clone();
+        let before = self.observations.borrow_and_update().lock.clone();
         // The check must be recent too. An answer that was in transit while this process was paused proves nothing.
-        while !self.lock.is_certainly_held()? || self.news.borrow_and_update().lock == before {
+        while !self.lock.is_certainly_held()? || self.observations.borrow_and_update().lock == before {
             self.wait_for_status_update().await;
         }
         Ok(())
@@ -286,14 +286,14 @@ mod tests {
     use super::*;
 
     fn seen_now() -> (watch::Sender<MysqlObservation>, MonitorHandle) {
-        let (sender, news) = watch::channel(MysqlObservation {
+        let (sender, observations) = watch::channel(MysqlObservation {
             lock: LockState::Held(LockVerifiedAt::now()),
             log_end: None,
             wait_point: None,
             gtid_switch: None,
         });
-        let lock = LockStatusView(news.clone());
-        (sender, MonitorHandle { news, lock })
+        let lock = LockStatusView(observations.clone());
+        (sender, MonitorHandle { observations, lock })
     }
 
     fn look(sender: &watch::Sender<MysqlObservation>) {

@@ -12,7 +12,7 @@ use tailpost_core::report::error_text::error_chain;
 use tailpost_core::report::finding::Finding;
 use tailpost_core::row::NameCase;
 use tailpost_source::contract::FirstStart;
-use tailpost_source::{PipelineIdentity, PositionOrMarks};
+use tailpost_source::{PipelineIdentity, PositionOrTraces};
 
 use super::connection::endpoint::MysqlEndpoint;
 use super::connection::managed;
@@ -35,7 +35,7 @@ pub(crate) async fn check_mysql_setup(
     config: &config::MysqlSourceConfig,
     identity: &PipelineIdentity,
     first_start: Option<FirstStart<'_>>,
-    beginning: Option<&PositionOrMarks>,
+    beginning: Option<&PositionOrTraces>,
 ) -> Vec<Finding> {
     let mut findings = Vec::new();
     if let Err(error) = Box::pin(connect_and_run_setup_checks(
@@ -88,7 +88,7 @@ async fn connect_and_run_setup_checks(
     config: &config::MysqlSourceConfig,
     identity: &PipelineIdentity,
     first_start: Option<FirstStart<'_>>,
-    beginning: Option<&PositionOrMarks>,
+    beginning: Option<&PositionOrTraces>,
     findings: &mut Vec<Finding>,
 ) -> Result<(), MysqlError> {
     let (endpoint, mut client) =

@@ -6,7 +6,7 @@ use tailpost_config::MysqlStart;
 use tailpost_core::position::LogPosition;
 use tailpost_core::report::finding::Finding;
 use tailpost_source::ownership::EarlierRun;
-use tailpost_source::{PositionOrMarks, RecoveryAction, RecoveryOverride};
+use tailpost_source::{PositionOrTraces, RecoveryAction, RecoveryOverride};
 
 use crate::connection::server::MysqlServerInfo;
 use crate::error::MysqlError;
@@ -24,14 +24,14 @@ pub(super) async fn check_start_position(
     ownership_check: BinlogOwnershipCheck<'_>,
     config: &config::MysqlSourceConfig,
     client: &mut MysqlClient,
-    beginning: &PositionOrMarks,
+    beginning: &PositionOrTraces,
     findings: &mut Vec<Finding>,
 ) -> Result<(), MysqlError> {
     let BinlogOwnershipCheck { identity, endpoint } = ownership_check;
     let mut from = beginning.from.as_ref();
     let recovery = RecoveryOverride::Nothing;
     let admission = ownership_check
-        .check_pipeline_may_start(from, beginning.marks.found.clone(), recovery)
+        .check_pipeline_may_start(from, beginning.traces.found.clone(), recovery)
         .await?;
     findings.extend(admission.approved_start.findings());
     // A server that refuses locks has its own finding.

@@ -121,7 +121,7 @@ pub(super) async fn check_rows_with_unknown_columns(
     let judged = flawed.into_iter().filter_map(|rows| {
         let (schema, name) = split_schema_and_table(&rows.table);
         Some((
-            (first_start.judge)(&rows.flaw, selector.table_role(schema, name)?),
+            (first_start.judge)(&rows.unreadable_reason, selector.table_role(schema, name)?),
             rows,
         ))
     });
@@ -136,7 +136,9 @@ pub(super) async fn check_rows_with_unknown_columns(
             "the needed column names are known for all rows of a first start",
         )]);
     };
-    invalid.dedup_by(|(_, later), (_, earlier)| (&later.table, &later.flaw) == (&earlier.table, &earlier.flaw));
+    invalid.dedup_by(|(_, later), (_, earlier)| {
+        (&later.table, &later.unreadable_reason) == (&earlier.table, &earlier.unreadable_reason)
+    });
     let findings = invalid.into_iter().map(|(verdict, rows)| Finding {
         verdict,
         subject: SUBJECT.to_owned(),
@@ -145,7 +147,7 @@ pub(super) async fn check_rows_with_unknown_columns(
              and all earlier rows with `start: {{file: {}, pos: {}}}`, or set `errors.invalid` to dead_letter",
             rows.table,
             rows.from,
-            Diagnosis::from_message(&rows.flaw.reason)
+            Diagnosis::from_message(&rows.unreadable_reason.reason)
                 .cause
                 .split(';')
                 .next()

@@ -8,7 +8,7 @@ use tailpost_source::RecoveryOverride;
 use tailpost_source::ownership::{
     ApprovedStart, EarlierRun, EarlierRuns, IdentityLocks, PipelineIdentity, START_OF_OTHER_SERVER, judge_earlier_runs,
 };
-use tailpost_stores::marks::EarlierRunMark;
+use tailpost_stores::traces::EarlierRunTrace;
 
 use super::binlog_mismatch::{find_binlog_mismatch, next_transaction};
 use super::setup::plan_start;
@@ -55,17 +55,17 @@ impl BinlogOwnershipCheck<'_> {
         }
     }
 
-    /// Compares the pipeline with its checkpoint, or else with the marks of earlier runs.
+    /// Compares the pipeline with its checkpoint, or else with the traces of earlier runs.
     ///
     /// # Errors
     /// The checkpoint is another pipeline's, or the pipeline has run before and cannot continue by itself.
     pub(crate) async fn check_pipeline_may_start(
         self,
         from: Option<&Position>,
-        marks: Vec<EarlierRunMark>,
+        traces: Vec<EarlierRunTrace>,
         recovery: RecoveryOverride,
     ) -> Result<ApprovedBinlogStart, MysqlError> {
-        let mut runs = self.identity.classify_earlier_runs(marks, None);
+        let mut runs = self.identity.classify_earlier_runs(traces, None);
         if !runs.own.is_empty() || !runs.alike.is_empty() {
             let mut client = self.endpoint.connect().await?;
             let facts = MysqlServerInfo::query(&mut client).await?;
@@ -82,16 +82,16 @@ impl BinlogOwnershipCheck<'_> {
         })
     }
 
-    /// Drops the marks of other servers, such as those of a staging system with the same names.
+    /// Drops the traces of other servers, such as those of a staging system with the same names.
     async fn exclude_runs_on_other_servers(
         self,
-        marks: Vec<EarlierRunMark>,
+        traces: Vec<EarlierRunTrace>,
         facts: &MysqlServerInfo,
-    ) -> Result<Vec<EarlierRunMark>, MysqlError> {
+    ) -> Result<Vec<EarlierRunTrace>, MysqlError> {
         let mut kept = Vec::new();
-        for mark in marks {
-            let counts = match mark.position().map(Position::log_position) {
-                _ if self.identity.is_mark_in_own_state_folder(&mark) => true,
+        for trace in traces {
+            let counts = match trace.position().map(Position::log_position) {
+                _ if self.identity.is_trace_in_own_state_folder(&trace) => true,
                 None => true,
                 Some(LogPosition::Postgres(_) | LogPosition::Mongodb(_)) => false,
                 Some(LogPosition::Mysql(saved))
@@ -104,26 +104,26 @@ impl BinlogOwnershipCheck<'_> {
                         && find_binlog_mismatch(self.endpoint, facts, saved).await?.is_none()
                 }
             };
-            kept.extend(counts.then_some(mark));
+            kept.extend(counts.then_some(trace));
         }
         Ok(kept)
     }
 
-    /// Drops the marks of the pipelines that are reading these tables now.
+    /// Drops the traces of the pipelines that are reading these tables now.
     async fn exclude_running_pipelines(
         self,
-        marks: Vec<EarlierRunMark>,
+        traces: Vec<EarlierRunTrace>,
         client: &mut MysqlClient,
-    ) -> Result<Vec<EarlierRunMark>, MysqlError> {
+    ) -> Result<Vec<EarlierRunTrace>, MysqlError> {
         let mut kept = Vec::new();
-        for mark in marks {
+        for trace in traces {
             let lock = PipelineLock::new(
-                &mark.pipeline,
-                IdentityLocks::new(&mark.pipeline, self.identity.selected_patterns()),
+                &trace.pipeline,
+                IdentityLocks::new(&trace.pipeline, self.identity.selected_patterns()),
             );
             let holder = lock.query_holder(client).await?;
             let is_running = holder.is_some_and(|(_, holder)| !holder.is_other_pipeline());
-            kept.extend((!is_running).then_some(mark));
+            kept.extend((!is_running).then_some(trace));
         }
         Ok(kept)
     }
@@ -183,21 +183,21 @@ pub(crate) async fn first_start_notice(
 #[cfg(test)]
 mod tests {
     use RecoveryOverride::{AcceptGap, FromSlot, Nothing};
-    use tailpost_source::ownership::testing::{Edit, MYSQL, NAME, OTHER_EVENTS, Starter, TOPIC, halt_name, mark_of};
+    use tailpost_source::ownership::testing::{Edit, MYSQL, NAME, OTHER_EVENTS, Starter, TOPIC, halt_name, trace_of};
 
     use super::*;
 
     #[test]
-    fn a_mark_decides_whether_a_start_is_the_first_continues_or_halts() {
-        let copy = mark_of(&[MYSQL]);
+    fn a_trace_decides_whether_a_start_is_the_first_continues_or_halts() {
+        let copy = trace_of(&[MYSQL]);
         let mut exactly_once = copy.clone();
         exactly_once.checkpoint.as_mut().unwrap().can_resume = false;
-        let stood_by = EarlierRunMark {
+        let stood_by = EarlierRunTrace {
             read_by: None,
             checkpoint: None,
             ..copy.clone()
         };
-        let cases: &[(&EarlierRunMark, &[Edit], RecoveryOverride, &str)] = &[
+        let cases: &[(&EarlierRunTrace, &[Edit], RecoveryOverride, &str)] = &[
             (&copy, &[MYSQL], Nothing, "continues"),
             (&copy, &[MYSQL], AcceptGap, "continues"),
             (&copy, &[MYSQL], FromSlot, "accepts a gap"),
@@ -209,9 +209,9 @@ mod tests {
             (&copy, &[MYSQL, NAME, TOPIC], Nothing, "first start"),
             (&copy, &[MYSQL, NAME, OTHER_EVENTS], Nothing, "first start"),
         ];
-        for case @ &(mark, edits, flag, expected) in cases {
+        for case @ &(trace, edits, flag, expected) in cases {
             let identity = Starter::new(edits, flag).identity;
-            let runs = identity.classify_earlier_runs(vec![mark.clone()], None);
+            let runs = identity.classify_earlier_runs(vec![trace.clone()], None);
             let found = match judge_earlier_runs(&identity, &runs, flag) {
                 Err(error) => halt_name(error),
                 Ok(EarlierRun::None) => "first start".to_owned(),

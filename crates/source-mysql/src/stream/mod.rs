@@ -287,11 +287,11 @@ impl BinlogStream {
     }
 
     fn report_table_changes(&mut self, log: &LogChannel, options: &BinlogStreamOptions) {
-        let news = self.assembler.take_ddl_notices();
-        if news.has_ddl {
+        let notices = self.assembler.take_ddl_notices();
+        if notices.has_ddl {
             options.ddl_seen.notify_one();
         }
-        if let Some(table) = news.created {
+        if let Some(table) = notices.created {
             options.report.report_reset_if_dev(&format!("`{table}` is a new table"));
         }
         for renamed in self.assembler.renamed_outboxes.take_unreported() {

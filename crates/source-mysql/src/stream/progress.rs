@@ -33,7 +33,7 @@ pub(crate) struct ReportedBinlogEnd {
 /// Detects that the server's binlog grows while the stream receives none of it.
 #[derive(Debug)]
 pub(crate) struct BinlogStallDetector {
-    patience: Duration,
+    timeout: Duration,
     /// The read position at the last check, or `None` before the first check.
     reached: Option<ReadProgress>,
     /// The time since which the read position has not changed.
@@ -48,9 +48,9 @@ pub(crate) struct BinlogStallDetector {
 }
 
 impl BinlogStallDetector {
-    pub(crate) fn new(patience: Duration, now: Instant) -> Self {
+    pub(crate) fn new(timeout: Duration, now: Instant) -> Self {
         Self {
-            patience,
+            timeout,
             reached: None,
             since: now,
             end: None,
@@ -90,7 +90,7 @@ impl BinlogStallDetector {
         if *self.end.get_or_insert(end) != end {
             self.unread += awake;
         }
-        (self.unread >= self.patience).then_some(self.unread)
+        (self.unread >= self.timeout).then_some(self.unread)
     }
 
     /// The evidence of the last call of [`Self::detect_stall`]. `heard` is the time of the server's last bytes.

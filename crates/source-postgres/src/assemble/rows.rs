@@ -132,7 +132,7 @@ impl PgoutputAssembler {
             TableChoice::Child(SelectedAs::Table) if operation == Operation::Truncate => {
                 return Ok(RowOutcome::Skip(SkipReason::UnlistedTable));
             }
-            TableChoice::Named(selection) | TableChoice::Child(selection) | TableChoice::Doubtful(selection, _) => {
+            TableChoice::Named(selection) | TableChoice::Child(selection) | TableChoice::Uncertain(selection, _) => {
                 *selection
             }
         };
@@ -152,7 +152,9 @@ impl PgoutputAssembler {
         }
         let change = read(table).map_err(|source| PostgresError::Row { lsn, source })?;
         Ok(match choice {
-            TableChoice::Doubtful(_, flaw) => RowOutcome::Event(selection, change.with_unreadable_reason(flaw.clone())),
+            TableChoice::Uncertain(_, unreadable_reason) => {
+                RowOutcome::Event(selection, change.with_unreadable_reason(unreadable_reason.clone()))
+            }
             _ => RowOutcome::Event(selection, change),
         })
     }

@@ -33,7 +33,7 @@ pub(super) enum TableChoice {
     /// The relation inherits from a selected table, and its rows arrive under that table's name.
     Child(SelectedAs),
     /// The table was dropped, and its columns suggest that it was a child of a selected table.
-    Doubtful(SelectedAs, UnreadableReason),
+    Uncertain(SelectedAs, UnreadableReason),
 }
 
 #[derive(Debug)]
@@ -143,7 +143,7 @@ impl StreamTables {
         );
         Some((
             parent.clone(),
-            TableChoice::Doubtful(selection, UnreadableReason { columns: None, reason }),
+            TableChoice::Uncertain(selection, UnreadableReason { columns: None, reason }),
         ))
     }
 

@@ -81,10 +81,10 @@ impl<'a> TableCoverageWatch<'a> {
             return Ok(());
         }
         let coverage = PublicationCoverage::read(control, &starter.config, selector).await?;
-        if let Some(doubt) =
+        if let Some(risk) =
             coverage.missed_rows_warning(std::mem::replace(&mut self.revision, coverage.revision()), None)
         {
-            tracing::warn!("{doubt}");
+            tracing::warn!("{risk}");
         }
         let earlier_ids = std::mem::replace(&mut self.outbox_ids, coverage.outbox_table_oids());
         if !earlier_ids.is_subset(&self.outbox_ids) {

@@ -13,7 +13,7 @@ use tailpost_config as config;
 use tailpost_core::report::error_text::error_chain;
 use tailpost_core::report::finding::Finding;
 use tailpost_source::table_coverage::StoppedReplica;
-use tailpost_source::{PipelineIdentity, PositionOrMarks, RecoveryAction};
+use tailpost_source::{PipelineIdentity, PositionOrTraces, RecoveryAction};
 
 use super::connection::client::ReplicationClient;
 use super::connection::control::{ControlConnection, check_target_session_attrs};
@@ -32,7 +32,7 @@ use crate::PostgresSource;
 pub(crate) async fn check_postgres_setup(
     config: &config::PostgresSourceConfig,
     identity: &PipelineIdentity,
-    beginning: Option<&PositionOrMarks>,
+    beginning: Option<&PositionOrTraces>,
 ) -> Vec<Finding> {
     let mut findings = Vec::new();
     let tls = match tls::client_config(&config.dsn.ssl, tls::LIBPQ) {
@@ -73,7 +73,7 @@ async fn check_server(
     config: &config::PostgresSourceConfig,
     endpoint: &PostgresEndpoint,
     several: bool,
-    (identity, beginning): (&PipelineIdentity, Option<&PositionOrMarks>),
+    (identity, beginning): (&PipelineIdentity, Option<&PositionOrTraces>),
     tls: &Arc<ClientConfig>,
     findings: &mut Vec<Finding>,
 ) -> Result<(), PostgresError> {

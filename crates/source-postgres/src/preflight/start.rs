@@ -5,7 +5,7 @@ use tailpost_core::position::{LogPosition, Lsn, Position, PostgresPosition};
 use tailpost_core::report::error_text::error_chain;
 use tailpost_core::report::finding::Finding;
 use tailpost_source::select::ChangeSelector;
-use tailpost_source::{PositionOrMarks, RecoveryAction};
+use tailpost_source::{PositionOrTraces, RecoveryAction};
 
 use crate::connection::client::ReplicationClient;
 use crate::connection::control::SlotFacts;
@@ -28,7 +28,7 @@ pub(super) async fn add_slot_findings(
         impl Future<Output = Result<ReplicationClient, PostgresError>>,
     ),
     slot: Option<&SlotFacts>,
-    beginning: Option<&PositionOrMarks>,
+    beginning: Option<&PositionOrTraces>,
     findings: &mut Vec<Finding>,
 ) -> Result<(), PostgresError> {
     let SlotOwnershipCheck { config, control, .. } = ownership_check;
@@ -48,11 +48,11 @@ pub(super) async fn add_slot_findings(
     let coverage = PublicationCoverage::read(control, config, &selector).await?;
     if let Some(beginning) = beginning {
         let admission = ownership_check
-            .check_ownership(from, beginning.marks.found.clone(), wanted.recovery)
+            .check_ownership(from, beginning.traces.found.clone(), wanted.recovery)
             .await?;
         findings.extend(admission.approved_start.findings());
-        let doubt = coverage.missed_rows_warning(admission.revision, admission.selected.as_ref());
-        findings.extend(doubt.map(|text| Finding::warning("publication", text)));
+        let risk = coverage.missed_rows_warning(admission.revision, admission.selected.as_ref());
+        findings.extend(risk.map(|text| Finding::warning("publication", text)));
         if let (None, Some(slot)) = (from, slot) {
             wanted.start = ownership_check.choose_start_in_slot(slot, &admission, connect).await?;
             findings.extend((config.start == PostgresStart::Latest && wanted.start != PostgresStart::Latest).then(|| {

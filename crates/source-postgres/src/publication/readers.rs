@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use tailpost_core::position::ReaderIdentity;
-use tailpost_stores::marks::{EarlierRunMark, MarkOrigin};
+use tailpost_stores::traces::{EarlierRunTrace, TraceOrigin};
 
 use crate::connection::control::{ControlConnection, column_value, quote_identifier, quote_literal};
 use crate::error::PostgresError;
@@ -36,11 +36,11 @@ impl SlotReader {
         self.read_by.file.slot.as_ref().map_or("", |slot| &slot.name)
     }
 
-    pub(crate) fn to_earlier_run_mark(&self) -> EarlierRunMark {
+    pub(crate) fn to_earlier_run_trace(&self) -> EarlierRunTrace {
         let publication = self.read_by.file.slot.as_ref().map_or("", |slot| &slot.publication);
-        EarlierRunMark {
+        EarlierRunTrace {
             pipeline: self.pipeline.clone(),
-            place: MarkOrigin::Server(format!("the comment on publication `{publication}`")),
+            place: TraceOrigin::Server(format!("the comment on publication `{publication}`")),
             read_by: Some(Arc::clone(&self.read_by)),
             checkpoint: None,
         }

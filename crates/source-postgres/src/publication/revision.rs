@@ -171,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn a_changed_publication_causes_doubt_unless_it_cannot_have_missed_a_row() {
+    fn a_changed_publication_causes_risk_unless_it_cannot_have_missed_a_row() {
         type Change = fn(&mut PublicationCatalogRows);
         let add_by_hand: Change = |rows| rows.entries[0].id = 11;
         let alter: Change = |rows| rows.set_by = 2;

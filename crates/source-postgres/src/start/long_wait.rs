@@ -64,13 +64,13 @@ impl StartStep {
         source_status: &SourceStatus,
     ) -> T {
         let mut work = pin!(work);
-        let mut patience = FIRST_REPORT_DELAY;
+        let mut time_limit = FIRST_REPORT_DELAY;
         let mut obstacle = None;
         loop {
-            if let Ok(result) = timeout(patience, &mut work).await {
+            if let Ok(result) = timeout(time_limit, &mut work).await {
                 return result;
             }
-            patience *= 2;
+            time_limit *= 2;
             let reason = self.explain_wait(&mut idle).await;
             drop(obstacle);
             obstacle = Some(source_status.report_why_start_waits(reason));

@@ -15,7 +15,7 @@ use tailpost_source::RecoveryOverride;
 use tailpost_source::ownership::{
     ApprovedStart, EarlierRuns, IdentityLocks, LockHolder, OwnerEvidence, PipelineIdentity, RECHECK_DELAY,
 };
-use tailpost_stores::marks::{EarlierRunMark, StateFileKind};
+use tailpost_stores::traces::{EarlierRunTrace, StateFileKind};
 use tokio::time::sleep;
 
 use super::decision::{BusySlot, SlotEvidence, SlotRules, start_in_slot};
@@ -68,14 +68,14 @@ impl<'a> SlotOwnershipCheck<'a> {
         }
     }
 
-    /// Compares the pipeline with its checkpoint, or else with the `marks` of earlier runs and those on the server.
+    /// Compares the pipeline with its checkpoint, or else with the `traces` of earlier runs and those on the server.
     ///
     /// # Errors
     /// The slot or the checkpoint is another pipeline's, or an earlier run's slot is gone.
     pub(crate) async fn check_ownership(
         self,
         from: Option<&Position>,
-        marks: Vec<EarlierRunMark>,
+        traces: Vec<EarlierRunTrace>,
         recovery: RecoveryOverride,
     ) -> Result<SlotAdmission, PostgresError> {
         let own = self.query_slot_identity().await?;
@@ -87,7 +87,7 @@ impl<'a> SlotOwnershipCheck<'a> {
         let runs = match from {
             None if !self.identity.is_temporary_reader() => {
                 let readers = readers::query_slot_readers(self.control).await?;
-                rules.select_earlier_runs(marks, readers)
+                rules.select_earlier_runs(traces, readers)
             }
             _ => EarlierRuns::default(),
         };
@@ -115,7 +115,7 @@ impl<'a> SlotOwnershipCheck<'a> {
             _ => WatchedOutboxes::default(),
         };
         let mut admission = SlotAdmission {
-            has_run: runs.own.first().map(|mark| mark.place.to_string()),
+            has_run: runs.own.first().map(|trace| trace.place.to_string()),
             reached: rules.last_known_position(&runs).map(|last| last.position),
             gap: None,
             revision: earlier_slot
@@ -188,7 +188,7 @@ impl<'a> SlotOwnershipCheck<'a> {
         })
     }
 
-    /// Call this after reading the marks: another instance creates the slot first, and then its marks.
+    /// Call this after reading the traces: another instance creates the slot first, and then its traces.
     async fn query_slot_evidence(self, runs: &EarlierRuns) -> Result<SlotEvidence, PostgresError> {
         let name = &self.config.slot;
         let mut slots = SlotEvidence {
@@ -198,8 +198,8 @@ impl<'a> SlotOwnershipCheck<'a> {
         if !runs.own.is_empty() {
             return Ok(slots);
         }
-        for mark in &runs.alike {
-            let Some(earlier) = mark.read_by.as_ref().and_then(|read_by| read_by.file.slot.as_ref()) else {
+        for trace in &runs.alike {
+            let Some(earlier) = trace.read_by.as_ref().and_then(|read_by| read_by.file.slot.as_ref()) else {
                 continue;
             };
             if earlier.name == *name {
@@ -272,7 +272,7 @@ impl<'a> SlotOwnershipCheck<'a> {
         Ok(error)
     }
 
-    /// Identifies a process by its badge. Also returns its `application_name`, which is `None` if the process has ended.
+    /// Identifies a process by its identity lock. Also returns its `application_name`, which is `None` if the process has ended.
     async fn identify_slot_holder(self, pid: i32) -> Result<(LockHolder, Option<String>), PostgresError> {
         const ACTION: &str = "find out who reads the replication slot";
         let sql = "SELECT coalesce(application_name, ''), ARRAY(SELECT (classid::int8 << 32) | objid::int8 FROM pg_locks \
@@ -289,7 +289,7 @@ impl<'a> SlotOwnershipCheck<'a> {
     }
 }
 
-/// Takes the badge's locks, which last as long as the connection. They are shared, so nobody waits for them.
+/// Takes the identity lock's locks, which last as long as the connection. They are shared, so nobody waits for them.
 pub(crate) async fn take_identity_locks(
     client: &mut ReplicationClient,
     identity_locks: &IdentityLocks,

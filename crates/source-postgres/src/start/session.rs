@@ -12,7 +12,7 @@ use tailpost_core::scope::Scope;
 use tailpost_core::status::SourceStatus;
 use tailpost_source::backfill_plan::BackfillPlan;
 use tailpost_source::select::ChangeSelector;
-use tailpost_source::{LogChannel, PositionOrMarks, RecoveryOverride, SourceError, checkpoint_to_source_position};
+use tailpost_source::{LogChannel, PositionOrTraces, RecoveryOverride, SourceError, checkpoint_to_source_position};
 
 use super::decision::{catch_up_with_copied_slot, describe_accepted_gap};
 use super::long_wait::{IdleConnection, StartStep};
@@ -213,19 +213,25 @@ impl StreamOpener<'_> {
         reached: &mut ConnectedServer,
         link: &mut ReplicationSocket,
         log: &mut LogChannel,
-    ) -> Result<PositionOrMarks, SourceError> {
+    ) -> Result<PositionOrTraces, SourceError> {
         log.source_status.set_starting();
         let identity = &self.source.identity;
         let slot = &self.config.slot;
-        let patience = self.source.options.stall_timeout;
-        let beginning =
-            match slot_lock::await_start_position(identity, link, &mut reached.control, self.config, patience, log)
-                .await
-            {
-                // The slot's lock is lost, so the checkpoint can no longer be trusted.
-                Err(error @ SourceError::Database(_)) => return Err(SourceError::TakenOver(Box::new(error))),
-                beginning => beginning?,
-            };
+        let timeout = self.source.options.stall_timeout;
+        let beginning = match slot_lock::await_start_position(
+            identity,
+            link,
+            &mut reached.control,
+            self.config,
+            timeout,
+            log,
+        )
+        .await
+        {
+            // The slot's lock is lost, so the checkpoint can no longer be trusted.
+            Err(error @ SourceError::Database(_)) => return Err(SourceError::TakenOver(Box::new(error))),
+            beginning => beginning?,
+        };
         // Another instance could have advanced the slot before we locked it.
         reached.slot = reached.control.query_slot(slot).await?;
         if reached.slot.as_ref().and_then(|slot| slot.active_pid) != Some(link.pid()) {
@@ -241,11 +247,11 @@ impl StreamOpener<'_> {
         &self,
         reached: &ConnectedServer,
         replication: ReplicationPhase,
-        PositionOrMarks { from, marks }: PositionOrMarks,
+        PositionOrTraces { from, traces }: PositionOrTraces,
     ) -> Result<(ReplicationSocket, StreamStart), SourceError> {
         let ownership_check = self.slot_ownership_check(reached);
         let admission = ownership_check
-            .check_ownership(from.as_ref(), marks.found, self.source.options.recovery)
+            .check_ownership(from.as_ref(), traces.found, self.source.options.recovery)
             .await?;
         let recovery = admission.approved_start.recovery;
         let is_past_backfill = admission.approved_start.is_past_backfill();
@@ -292,7 +298,7 @@ impl StreamOpener<'_> {
         let ConnectedServer { starter, slot, .. } = reached;
         let is_first = from.is_none() && admission.has_run.is_none();
         let preparing = self.prepare_publication(reached, &mut replication, is_first, &admission, old_rows);
-        let (coverage, doubt) = Box::pin(preparing).await?;
+        let (coverage, risk) = Box::pin(preparing).await?;
         let mut wanted = self.start_settings(reached, recovery);
         if let (None, Some(slot)) = (from, slot) {
             let connect = Box::pin(ReplicationClient::connect(&config.dsn, &starter.endpoint, &starter.tls));
@@ -315,7 +321,7 @@ impl StreamOpener<'_> {
         let is_unexplained = from.is_none() && gap.is_none() && !self.source.identity.is_temporary_reader();
         let notice = is_unexplained
             .then(|| notice::no_checkpoint_notice(config, &coverage, &admission, slot.as_ref(), wanted.start));
-        for warning in notice.flatten().into_iter().chain(doubt) {
+        for warning in notice.flatten().into_iter().chain(risk) {
             tracing::warn!("{warning}");
         }
         let applying = self.apply_admission(reached, admission, &coverage, gap.is_some(), &mut position);
@@ -376,14 +382,14 @@ impl StreamOpener<'_> {
         let before = admission
             .revision
             .filter(|_| !admission.approved_start.recovery.is_refill());
-        let doubt = coverage.missed_rows_warning(before, admission.selected.as_ref());
+        let risk = coverage.missed_rows_warning(before, admission.selected.as_ref());
         if let Some(old_rows) = old_rows {
             let adding = publication::add_tables_needing_no_copy(control, &coverage, &old_rows);
             if self.run_publication_change_report_if_slow(adding, replication).await? {
                 coverage = PublicationCoverage::read(control, self.config, self.selector).await?;
             }
         }
-        Ok((coverage, doubt))
+        Ok((coverage, risk))
     }
 
     /// `rereads` says whether the stream must begin at the slot's position, even if the plan's position is later.

@@ -9,7 +9,7 @@ use std::time::Duration;
 use tailpost_clients::postgres::PostgresClientError;
 use tailpost_config::PostgresSourceConfig;
 use tailpost_core::position::Lsn;
-use tailpost_source::{LogChannel, PipelineIdentity, PositionOrMarks, SourceError};
+use tailpost_source::{LogChannel, PipelineIdentity, PositionOrTraces, SourceError};
 use tokio::time::{Instant, MissedTickBehavior, interval};
 use tokio_postgres::error::SqlState;
 
@@ -33,7 +33,7 @@ pub(crate) async fn await_start_position(
     config: &PostgresSourceConfig,
     stall_timeout: Duration,
     log: &mut LogChannel,
-) -> Result<PositionOrMarks, SourceError> {
+) -> Result<PositionOrTraces, SourceError> {
     let since = Instant::now();
     let mut timer = interval(STATUS_INTERVAL);
     timer.set_missed_tick_behavior(MissedTickBehavior::Delay);

@@ -207,7 +207,7 @@ impl WalStream {
                 break WalStreamEnd::Reached;
             }
             tokio::select! {
-                biased; // the server's patience before more data
+                biased; // the server's timeout before more data
                 () = log.stop.cancelled() => break WalStreamEnd::Stopped,
                 Ok(()) = log.confirmed.changed() => self.ask_permission_to_confirm(log),
                 Ok(()) = observed.changed() => {

@@ -192,11 +192,11 @@ impl Partitions for PostgresTableConnection {
         // With a foreign key, the server also locks the other table, whose writers would wait behind this statement.
         let sql = "SELECT EXISTS (SELECT FROM pg_constraint WHERE contype = 'f' AND $1::text::regclass IN (conrelid, confrelid))";
         let has_foreign_key = first_cell(&control.query_rows(ACTION, sql, &[&name]).await?, ACTION)?;
-        let patience = if has_foreign_key { "100ms" } else { "10s" };
+        let timeout = if has_foreign_key { "100ms" } else { "10s" };
         let sql = "SELECT quote_nullable(obj_description($1::text::regclass, 'pg_class'))";
         let own_comment: String = first_cell(&control.query_rows(ACTION, sql, &[&name]).await?, ACTION)?;
         let prepare = format!(
-            "SET lock_timeout = '{patience}'; COMMENT ON TABLE {name} IS {}",
+            "SET lock_timeout = '{timeout}'; COMMENT ON TABLE {name} IS {}",
             quote_literal(&(detach_comment_prefix(table) + partition.name.as_str()))
         );
         control.execute(ACTION, &prepare).await?;

@@ -76,7 +76,7 @@ impl BatchSender {
 
     /// How long the stream may wait for room. A backfill may leave its stream waiting while it prepares, and watches the
     /// sink itself.
-    pub fn patience(&self, stall_timeout: Duration) -> Duration {
+    pub fn room_timeout(&self, stall_timeout: Duration) -> Duration {
         if self.is_diverted { Duration::MAX } else { stall_timeout }
     }
 

@@ -166,8 +166,8 @@ impl HorizonRecorder {
 
     /// An empty batch that can carry a new horizon to the checkpoint; `None` if there is no new horizon.
     pub(crate) fn batch_for_new_horizon(&self) -> Option<LogBatch> {
-        let has_news = self.watch.lock_state().found.is_some();
-        self.last.as_ref().filter(|_| has_news).cloned()
+        let has_update = self.watch.lock_state().found.is_some();
+        self.last.as_ref().filter(|_| has_update).cloned()
     }
 }
 

@@ -7,7 +7,7 @@ use tailpost_config::OutboxFields;
 use tailpost_config::pipeline::find_column;
 use tailpost_core::batch::LogBatch;
 use tailpost_core::event::{ChangeEvent, SelectedAs};
-use tailpost_core::receipt::{DeliveryReceipt, PrintedTable, RowFingerprint, RowTimes};
+use tailpost_core::receipt::{DeliveryReceipt, FingerprintedTable, RowFingerprint, RowTimes};
 use tailpost_core::row::{CellValue, Table};
 use tailpost_core::time::time_format::EarliestTime;
 
@@ -16,16 +16,16 @@ use crate::layouts;
 /// MariaDB adds this hidden column to the key of a table with system versioning.
 const ROW_END: &str = "row_end";
 
-/// The columns of a table from which its rows' prints are made.
+/// The columns of a table from which its rows' fingerprints are made.
 #[derive(Debug, Clone)]
 pub struct FingerprintColumns {
-    pub named: Arc<PrintedTable>,
+    pub named: Arc<FingerprintedTable>,
     pub key: Vec<usize>,
     pub content: Vec<usize>,
 }
 
 impl FingerprintColumns {
-    /// The columns for new prints. `is_known` says which cells a row has.
+    /// The columns for new fingerprints. `is_known` says which cells a row has.
     pub fn choose_for_new_fingerprints(table: &Table, fields: &OutboxFields, is_known: impl Fn(usize) -> bool) -> Self {
         let mut key = Vec::new();
         let mut content = Vec::new();
@@ -46,7 +46,7 @@ impl FingerprintColumns {
             columns.sort_by_key(|at| &table.columns[*at].name);
             columns.iter().map(|at| table.columns[*at].name.clone()).collect()
         };
-        let named = Arc::new(PrintedTable {
+        let named = Arc::new(FingerprintedTable {
             name: format!("{}.{}", table.schema, table.name),
             key: names(&mut key),
             content: names(&mut content),
@@ -54,8 +54,8 @@ impl FingerprintColumns {
         Self { named, key, content }
     }
 
-    /// The columns of earlier prints; `None` if the table has lost one of them.
-    pub fn find_for_stored_fingerprints(table: &Table, named: &Arc<PrintedTable>) -> Option<Self> {
+    /// The columns of earlier fingerprints; `None` if the table has lost one of them.
+    pub fn find_for_stored_fingerprints(table: &Table, named: &Arc<FingerprintedTable>) -> Option<Self> {
         let indexes = |names: &[String]| names.iter().map(|name| table.column_index(name)).collect::<Option<_>>();
         Some(Self {
             key: indexes(&named.key)?,
@@ -144,7 +144,7 @@ impl RowFingerprinter {
         }
         Some(DeliveryReceipt {
             table: Arc::clone(&columns.named),
-            print: columns.row_fingerprint(&row.values)?,
+            fingerprint: columns.row_fingerprint(&row.values)?,
             times: RowTimes {
                 earliest_us: known
                     .earliest
@@ -155,7 +155,7 @@ impl RowFingerprinter {
             },
             signatures: 0.into(),
             refused_by: Mutex::default(),
-            schema_stamps: Mutex::default(),
+            schema_refs: Mutex::default(),
         })
     }
 }

@@ -17,7 +17,7 @@ use super::{
 };
 use crate::discovery::{DiscoveredSourceSettings, FoundTable, OutboxPlan, RowGroup, ServerSetup};
 use crate::select::ChangeSelector;
-use crate::{PipelineIdentity, PositionOrMarks, SourceError, SqlDialect};
+use crate::{PipelineIdentity, PositionOrTraces, SourceError, SqlDialect};
 
 /// For `tailpost check`.
 pub trait SetupCheck: Send + Sync {
@@ -27,7 +27,7 @@ pub trait SetupCheck: Send + Sync {
         &'a self,
         identity: &'a PipelineIdentity,
         first_start: Option<FirstStart<'a>>,
-        beginning: Option<&'a PositionOrMarks>,
+        beginning: Option<&'a PositionOrTraces>,
     ) -> BoxFuture<'a, Vec<Finding>>;
 
     /// The DSN's user, as the SQL of a remedy must name it.

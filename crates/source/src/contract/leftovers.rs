@@ -4,7 +4,7 @@ use async_trait::async_trait;
 use tailpost_config::Pipeline;
 use tailpost_core::position::Position;
 use tailpost_core::report::leftover::Leftover;
-use tailpost_stores::marks::EarlierRunMark;
+use tailpost_stores::traces::EarlierRunTrace;
 
 use crate::{PipelineIdentity, SourceError};
 
@@ -14,7 +14,7 @@ pub struct OwnershipEvidence<'a> {
     pub identity: &'a PipelineIdentity,
     /// The checkpoint, or else its copy.
     pub saved: Option<&'a Position>,
-    pub marks: &'a [EarlierRunMark],
+    pub traces: &'a [EarlierRunTrace],
     pub neighbours: &'a [NeighbourPipeline],
 }
 
@@ -46,7 +46,7 @@ pub struct DatabaseLeftovers {
     /// False if the pipeline's slot is gone, or has passed to another reader.
     pub may_hold_events: bool,
     /// The reason why an empty log after the checkpoint would not prove that all events were sent.
-    pub doubt: Option<String>,
+    pub risk: Option<String>,
     /// The places where events could be, and that the server does not show.
     pub unchecked: Vec<String>,
 }

@@ -2,18 +2,18 @@
 
 mod fault;
 pub(crate) mod ownership;
+mod remedies;
 mod table;
-mod ways_out;
 
 use std::any::Any;
 use std::error::Error;
 
 pub use fault::{Fault, GapKind, RecoveryAction};
+pub use remedies::{Remedies, RemedyKind};
 pub use table::TableError;
 use tailpost_core::position::RecoveryFlag;
 use tailpost_core::report::diagnosis::Diagnosis;
 use tailpost_core::report::error_text::error_chain;
-pub use ways_out::{WayKind, WaysOut};
 
 pub use crate::error::ownership::OwnershipError;
 
@@ -26,7 +26,7 @@ pub trait DatabaseError: Error + Any + Send + Sync {
     fn fault(&self) -> Fault;
 
     /// The whole remedy of an error that a flag can pass; empty for any other error.
-    fn ways_out(&self) -> WaysOut;
+    fn remedies(&self) -> Remedies;
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -91,22 +91,22 @@ impl SourceError {
         }
     }
 
-    pub fn ways_out(&self) -> WaysOut {
+    pub fn remedies(&self) -> Remedies {
         match self {
-            Self::Database(error) => error.ways_out(),
-            Self::Table(error) => error.ways_out(),
-            Self::Ownership(error) => error.ways_out(),
-            Self::TakenOver(cause) => cause.ways_out(),
-            _ => WaysOut::default(),
+            Self::Database(error) => error.remedies(),
+            Self::Table(error) => error.remedies(),
+            Self::Ownership(error) => error.remedies(),
+            Self::TakenOver(cause) => cause.remedies(),
+            _ => Remedies::default(),
         }
     }
 
     /// The error's text without the ways that give events up.
     pub fn describe_without_flags(&self) -> Diagnosis {
         let mut text = Diagnosis::from_message(error_chain(self));
-        let ways = self.ways_out();
-        if ways.preferred_flag().is_some() {
-            text.remedy = ways.describe(&[WayKind::Resume, WayKind::Advice]);
+        let remedies = self.remedies();
+        if remedies.preferred_flag().is_some() {
+            text.remedy = remedies.describe(&[RemedyKind::Resume, RemedyKind::Advice]);
         }
         text
     }

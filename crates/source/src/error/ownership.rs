@@ -3,19 +3,19 @@
 use tailpost_core::position::{RecoveryFlag, SlotIdentity};
 use tailpost_core::scope::Scope;
 
-use crate::error::{Fault, GapKind, WayKind, WaysOut};
+use crate::error::{Fault, GapKind, Remedies, RemedyKind};
 
 /// Each of these errors halts the pipeline.
 #[derive(Debug, thiserror::Error)]
 pub enum OwnershipError {
     #[error(
         "{place} is from another kind of database than the source. Remedy: {}",
-        self.ways_out()
+        self.remedies()
     )]
     OtherKind { place: String },
     #[error(
         "{place} belongs to {saved}, but the pipeline file leads to {own}. Remedy: {}",
-        self.ways_out()
+        self.remedies()
     )]
     OtherDatabase {
         place: String,
@@ -31,7 +31,7 @@ pub enum OwnershipError {
     OtherDsnDatabase { place: String, saved: String, own: String },
     #[error(
         "{place} belongs to {saved}, but the pipeline file names slot `{own}`. Remedy: {}",
-        self.ways_out()
+        self.remedies()
     )]
     OtherSlot {
         place: String,
@@ -40,7 +40,7 @@ pub enum OwnershipError {
     },
     #[error(
         "{place} belongs to a pipeline that selects {saved}, but the pipeline file selects {own}. Remedy: {}",
-        self.ways_out()
+        self.remedies()
     )]
     OtherScope {
         place: String,
@@ -52,7 +52,7 @@ pub enum OwnershipError {
     #[error(
         "replication slot `{slot}` belongs to pipeline `{other}`, which selects {selected}, as {place} shows. \
          Pipeline `{own}` would confirm past that pipeline's events. Remedy: {}",
-        self.ways_out()
+        self.remedies()
     )]
     SlotOfOther {
         slot: String,
@@ -73,7 +73,7 @@ pub enum OwnershipError {
     },
     #[error(
         "another pipeline was reading replication slot `{slot}` at an earlier start, as {place} shows. Remedy: {}",
-        self.ways_out()
+        self.remedies()
     )]
     SlotSeenInUse { slot: String, place: String },
     #[error(
@@ -88,18 +88,18 @@ pub enum OwnershipError {
     #[error(
         "the pipeline has no checkpoint, but pipeline `{other}` has sent the same events to the same destination and \
          is not running, as {place} shows. Remedy: {}",
-        self.ways_out()
+        self.remedies()
     )]
     Renamed {
         other: String,
         place: String,
-        to_continue: WaysOut,
+        to_continue: Remedies,
     },
     #[error(
         "the pipeline has no checkpoint, but {place} shows that it has run before. Remedy: {}",
-        self.ways_out()
+        self.remedies()
     )]
-    CheckpointGone { place: String, to_continue: WaysOut },
+    CheckpointGone { place: String, to_continue: Remedies },
 }
 
 impl OwnershipError {
@@ -120,22 +120,22 @@ impl OwnershipError {
         }
     }
 
-    pub fn ways_out(&self) -> WaysOut {
-        let ways = WaysOut::default();
+    pub fn remedies(&self) -> Remedies {
+        let remedies = Remedies::default();
         match self {
-            Self::OtherKind { .. } => ways
+            Self::OtherKind { .. } => remedies
                 .with_advice("correct the source, or give this pipeline another name")
                 .with_from_slot(
                     "or start once with --from-slot, which gives up that checkpoint and the events after it",
                 ),
-            Self::OtherDatabase { saved, .. } => ways
+            Self::OtherDatabase { saved, .. } => remedies
                 .with_advice("give this pipeline another `metadata.name`, or correct its DSN and `slot`")
                 .with_from_slot(format!(
                     "if the pipeline has moved for good, start once with --from-slot, which leaves out the events \
                      that slot `{}` still holds",
                     saved.name
                 )),
-            Self::OtherSlot { own, saved, .. } => ways
+            Self::OtherSlot { own, saved, .. } => remedies
                 .with_advice(format!(
                     "set `slot` to `{old}` again, or give this pipeline another `metadata.name` if it is a second \
                      pipeline",
@@ -147,25 +147,25 @@ impl OwnershipError {
                      `failover`: `tailpost check` says how to set it",
                     old = saved.name
                 )),
-            Self::OtherScope { to_confirm, flag, .. } => ways
+            Self::OtherScope { to_confirm, flag, .. } => remedies
                 .with_advice(
                     "give this pipeline another `metadata.name` if it is a second pipeline, or select the earlier \
                      events too",
                 )
                 .with(
-                    WayKind::Flag(*flag),
+                    RemedyKind::Flag(*flag),
                     format!(
                         "if you have replaced them on purpose, {to_confirm}; events of the earlier selection are \
                          then no longer published"
                     ),
                 ),
-            Self::SlotOfOther { .. } => ways
+            Self::SlotOfOther { .. } => remedies
                 .with_advice("if this is a second pipeline, give it its own `slot`")
                 .with_from_slot(
                     "if it is that pipeline with a changed file, start once with --from-slot to continue at the \
                      slot's position",
                 ),
-            Self::SlotSeenInUse { .. } => ways
+            Self::SlotSeenInUse { .. } => remedies
                 .with_advice("if this is a second pipeline, give it its own `slot`")
                 .with_from_slot(
                     "if it replaces that pipeline, start once with --from-slot to continue at the slot's position",
@@ -178,7 +178,7 @@ impl OwnershipError {
                 "or start once with --accept-gap, which begins at `start` and can skip or repeat the events since \
                  that run",
             ),
-            _ => ways,
+            _ => remedies,
         }
     }
 }

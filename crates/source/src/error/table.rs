@@ -6,7 +6,7 @@ use tailpost_clients::schema_registry::RegistryError;
 use tailpost_core::delivery::DeliveryError;
 use tailpost_core::report::plural::{agree, count_of};
 
-use super::{Fault, RecoveryAction, SourceError, WaysOut};
+use super::{Fault, RecoveryAction, Remedies, SourceError};
 
 #[derive(Debug, thiserror::Error)]
 pub enum TableError {
@@ -48,12 +48,12 @@ pub enum TableError {
     #[error(
         "the backfill of `{table}` began in the order of {before}, and would continue in the order of {now}. Remedy: \
          {}",
-        self.ways_out()
+        self.remedies()
     )]
     OtherOrder { table: String, before: String, now: String },
     #[error(
         "`where` or `tables` of `start.backfill` has changed in the middle of the backfill. Remedy: {}",
-        self.ways_out()
+        self.remedies()
     )]
     OtherChoice,
     #[error(
@@ -63,29 +63,29 @@ pub enum TableError {
     #[error(
         "the checkpoint is in a backfill, but the pipeline file has no `start.backfill` and no `existing_rows: \
          publish`. Remedy: {}",
-        self.ways_out()
+        self.remedies()
     )]
     Abandoned,
     #[error(
         "the rows that were read differ by {rows} from those that the same snapshot counted, so some may be missing. \
          Remedy: {}",
-        self.ways_out()
+        self.remedies()
     )]
     Unread { rows: u64 },
     #[error(
         "the DSN's user cannot see table `{table}`, so its rows cannot be read. Remedy: {}",
-        self.ways_out()
+        self.remedies()
     )]
     Hidden { table: String },
     #[error(
         "table `{table}` was renamed or dropped before all its rows were read. Remedy: {}",
-        self.ways_out()
+        self.remedies()
     )]
     Gone { table: String },
     #[error(
         "the backfill's place in its table is encrypted with the key of the first `hash` rule, and that key has \
          changed. Remedy: {}",
-        self.ways_out()
+        self.remedies()
     )]
     Sealed,
     #[error(
@@ -204,36 +204,36 @@ impl TableError {
         }
     }
 
-    pub(crate) fn ways_out(&self) -> WaysOut {
-        let ways = WaysOut::default();
+    pub(crate) fn remedies(&self) -> Remedies {
+        let remedies = Remedies::default();
         match self {
-            Self::Interrupted(cause) => cause.ways_out(),
-            Self::OtherOrder { .. } => ways
+            Self::Interrupted(cause) => cause.remedies(),
+            Self::OtherOrder { .. } => remedies
                 .with_advice("set `start.backfill.order_by` to the first order")
                 .with_from_slot("or start once with --from-slot to begin the backfill anew"),
-            Self::OtherChoice => ways
+            Self::OtherChoice => remedies
                 .with_advice("restore that key")
                 .with_from_slot("or start once with --from-slot to begin the backfill anew")
                 .with_accept_gap("--accept-gap applies the change only to the remaining rows"),
-            Self::Abandoned => ways
+            Self::Abandoned => remedies
                 .with_advice("restore that key")
                 .with_accept_gap("or start once with --accept-gap to leave out the remaining rows"),
-            Self::Unread { .. } => ways
+            Self::Unread { .. } => remedies
                 .with_from_slot(
                     "make sure that `start.backfill.where` always chooses the same rows, and start once with \
                      --from-slot to begin the backfill anew",
                 )
                 .with_accept_gap("--accept-gap goes on without those rows"),
-            Self::Hidden { table } => ways
+            Self::Hidden { table } => remedies
                 .with_advice(format!("run GRANT SELECT ON {table} to the DSN's user"))
                 .with_accept_gap("a backfill goes on without those rows if you start once with --accept-gap"),
-            Self::Gone { .. } => ways
+            Self::Gone { .. } => remedies
                 .with_advice("give it that name again")
                 .with_accept_gap("a backfill goes on without its remaining rows if you start once with --accept-gap"),
-            Self::Sealed => ways
+            Self::Sealed => remedies
                 .with_advice("restore the key")
                 .with_from_slot("or start once with --from-slot to begin the backfill anew"),
-            _ => ways,
+            _ => remedies,
         }
     }
 }

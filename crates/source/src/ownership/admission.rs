@@ -8,7 +8,7 @@ use tailpost_core::position::{Position, PublicationRevision, ReaderIdentity, Slo
 use tailpost_core::report::finding::Finding;
 use tailpost_core::scope::Scope;
 use tailpost_core::status::SourceStatus;
-use tailpost_stores::marks::EarlierRunMark;
+use tailpost_stores::traces::EarlierRunTrace;
 
 use super::decision::StartFacts;
 use super::recovery_flag::RecoveryFlagHistory;
@@ -20,7 +20,7 @@ use crate::{OwnershipError, RecoveryOverride};
 #[derive(Debug, Clone, Copy)]
 pub enum OwnerEvidence<'a> {
     Checkpoint(&'a Position),
-    Mark(&'a EarlierRunMark),
+    Trace(&'a EarlierRunTrace),
 }
 
 impl<'a> OwnerEvidence<'a> {
@@ -28,14 +28,14 @@ impl<'a> OwnerEvidence<'a> {
     pub fn reader_identity(self) -> Option<&'a ReaderIdentity> {
         match self {
             Self::Checkpoint(position) => position.reader_identity().map(Arc::as_ref),
-            Self::Mark(mark) => mark.read_by.as_deref(),
+            Self::Trace(trace) => trace.read_by.as_deref(),
         }
     }
 
     pub(super) fn location_text(self) -> String {
         match self {
             Self::Checkpoint(_) => "the checkpoint".to_owned(),
-            Self::Mark(mark) => format!("the pipeline has no checkpoint, and its last one in {}", mark.place),
+            Self::Trace(trace) => format!("the pipeline has no checkpoint, and its last one in {}", trace.place),
         }
     }
 }
@@ -86,7 +86,7 @@ impl PipelineIdentity {
             context,
             own,
             evidence: checkpoint.map(OwnerEvidence::Checkpoint).or(runs.ownership_evidence()),
-            before_rename: runs.alike.iter().find_map(|mark| mark.read_by.as_deref()),
+            before_rename: runs.alike.iter().find_map(|trace| trace.read_by.as_deref()),
             requested: recovery,
             now_us: Timestamp::now().as_microsecond(),
         };

@@ -1,4 +1,4 @@
-//! Compares a pipeline with the pipeline that saved its checkpoint or left a mark. This module does no I/O.
+//! Compares a pipeline with the pipeline that saved its checkpoint or left a trace. This module does no I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -25,7 +25,7 @@ pub(super) struct StartFacts<'a> {
     pub(super) context: &'a StartContext,
     /// The pipeline's identity if this were its first start.
     pub(super) own: ReaderIdentity,
-    /// The pipeline's checkpoint, or else its furthest mark.
+    /// The pipeline's checkpoint, or else its furthest trace.
     pub(super) evidence: Option<OwnerEvidence<'a>>,
     /// A pipeline that this pipeline may have been under another name.
     pub(super) before_rename: Option<&'a ReaderIdentity>,
@@ -106,7 +106,7 @@ impl StartFacts<'_> {
 
     /// The history after this start. It names every field, so that a new field cannot be reset by mistake.
     fn continue_history(&self, continued: &ReaderIdentity) -> ReaderHistory {
-        let pipeline = &self.context.marks.pipeline;
+        let pipeline = &self.context.traces.pipeline;
         let earlier = &continued.history;
         let (_, flags) = self.flag_history().evaluate_recovery_flag(self.context.flag);
         let mut first_run = earlier.first_run.clone().unwrap_or_default();
@@ -153,7 +153,7 @@ impl StartFacts<'_> {
 
     fn is_past_backfill(&self, continued: &ReaderIdentity) -> bool {
         let selected = &self.own.file.selected;
-        if self.context.marks.pipeline.backfill.is_none()
+        if self.context.traces.pipeline.backfill.is_none()
             || selected.selects_tables_not_in(continued.last_run_patterns())
         {
             return false;
@@ -197,11 +197,11 @@ fn check_earlier_run_is_same_pipeline(
             own: own.selected.clone(),
             flag: match earlier {
                 OwnerEvidence::Checkpoint(_) => RecoveryFlag::AcceptGap,
-                OwnerEvidence::Mark(_) => RecoveryFlag::FromSlot,
+                OwnerEvidence::Trace(_) => RecoveryFlag::FromSlot,
             },
             to_confirm: match earlier {
                 OwnerEvidence::Checkpoint(_) => to_confirm.to_owned(),
-                OwnerEvidence::Mark(_) => "start once with --from-slot".to_owned(),
+                OwnerEvidence::Trace(_) => "start once with --from-slot".to_owned(),
             },
         },
     }))

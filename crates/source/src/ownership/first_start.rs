@@ -1,4 +1,4 @@
-//! Sorts the marks that a pipeline without a checkpoint has found.
+//! Sorts the traces that a pipeline without a checkpoint has found.
 
 use std::cmp::Reverse;
 
@@ -6,40 +6,40 @@ use tailpost_config::CheckpointConfig;
 use tailpost_core::position::{Position, ReaderIdentity, SlotIdentity};
 use tailpost_core::report::finding::Finding;
 use tailpost_core::report::shell::quote_for_shell;
-use tailpost_stores::marks::{EarlierRunMark, MarkOrigin, StateFileKind};
+use tailpost_stores::traces::{EarlierRunTrace, StateFileKind, TraceOrigin};
 
 use super::{OwnerEvidence, PipelineIdentity, ReaderRole};
-use crate::error::{WayKind, WaysOut};
+use crate::error::{Remedies, RemedyKind};
 use crate::{OwnershipError, RecoveryOverride};
 
 /// Advice for a position in `start`. Another server can have the same position by chance, so a first start gives it too.
 pub const START_OF_OTHER_SERVER: &str = "the setting `start` was written for another server, replace it: `start: \
                                                 latest` sends only new events, and `start: earliest` all that the log has";
 
-/// The marks that concern a pipeline. In both lists, the furthest position comes first.
+/// The traces that concern a pipeline. In both lists, the furthest position comes first.
 #[derive(Debug, Default)]
 pub struct EarlierRuns {
-    /// The marks of this pipeline.
-    pub own: Vec<EarlierRunMark>,
-    /// The marks of pipelines that have read the same slot, or that this one may have been before its file changed.
-    pub alike: Vec<EarlierRunMark>,
+    /// The traces of this pipeline.
+    pub own: Vec<EarlierRunTrace>,
+    /// The traces of pipelines that have read the same slot, or that this one may have been before its file changed.
+    pub alike: Vec<EarlierRunTrace>,
 }
 
 impl EarlierRuns {
     pub fn ownership_evidence(&self) -> Option<OwnerEvidence<'_>> {
         self.own
             .iter()
-            .find(|mark| mark.read_by.is_some())
-            .map(OwnerEvidence::Mark)
+            .find(|trace| trace.read_by.is_some())
+            .map(OwnerEvidence::Trace)
     }
 }
 
-/// What the marks say about a pipeline without a checkpoint.
+/// What the traces say about a pipeline without a checkpoint.
 #[derive(Debug)]
 pub enum EarlierRun {
-    /// No mark was found, or none was needed.
+    /// No trace was found, or none was needed.
     None,
-    /// The pipeline continues at the position of a mark in this place.
+    /// The pipeline continues at the position of a trace in this place.
     Continued { position: Position, place: String },
     /// The operator has accepted this gap since an earlier run.
     Skipped { gap: String },
@@ -51,15 +51,15 @@ pub fn judge_earlier_runs(
     runs: &EarlierRuns,
     recovery: RecoveryOverride,
 ) -> Result<EarlierRun, Box<OwnershipError>> {
-    let resumable = runs.own.iter().find_map(|mark| {
-        let checkpoint = mark.checkpoint.as_ref().filter(|checkpoint| checkpoint.can_resume)?;
+    let resumable = runs.own.iter().find_map(|trace| {
+        let checkpoint = trace.checkpoint.as_ref().filter(|checkpoint| checkpoint.can_resume)?;
         Some(EarlierRun::Continued {
             position: checkpoint.position.clone(),
-            place: mark.place.to_string(),
+            place: trace.place.to_string(),
         })
     });
-    let gone = runs.own.first().map(|mark| identity.checkpoint_gone_error(mark));
-    let obstacle = gone.or_else(|| runs.alike.first().map(|mark| identity.renamed_pipeline_error(mark)));
+    let gone = runs.own.first().map(|trace| identity.checkpoint_gone_error(trace));
+    let obstacle = gone.or_else(|| runs.alike.first().map(|trace| identity.renamed_pipeline_error(trace)));
     Ok(match (recovery, resumable, obstacle) {
         (_, None, None) => EarlierRun::None,
         (RecoveryOverride::FromSlot, ..) => EarlierRun::Skipped {
@@ -72,15 +72,15 @@ pub fn judge_earlier_runs(
 }
 
 impl PipelineIdentity {
-    /// Keeps the marks that concern this pipeline, which would read `slot`. The caller must still drop the marks that are
-    /// from another log, unless [`Self::is_mark_in_own_state_folder`].
-    pub fn classify_earlier_runs(&self, mut marks: Vec<EarlierRunMark>, slot: Option<&SlotIdentity>) -> EarlierRuns {
+    /// Keeps the traces that concern this pipeline, which would read `slot`. The caller must still drop the traces that are
+    /// from another log, unless [`Self::is_trace_in_own_state_folder`].
+    pub fn classify_earlier_runs(&self, mut traces: Vec<EarlierRunTrace>, slot: Option<&SlotIdentity>) -> EarlierRuns {
         let mut runs = EarlierRuns::default();
         let Some(context) = self.role.context() else {
             return runs;
         };
         let own = &self.facts.file;
-        let source = context.marks.pipeline.source.id();
+        let source = context.traces.pipeline.source.id();
         let has_slot = |read_by: &ReaderIdentity, is_same: fn(&SlotIdentity, &SlotIdentity) -> bool| {
             let slots = read_by.file.slot.as_ref().zip(slot);
             slots.map(|(saved, own)| is_same(saved, own))
@@ -90,41 +90,41 @@ impl PipelineIdentity {
         };
         // A fallback topic says little about where the events go, so it does not outweigh these two differences.
         let is_separate = |read_by: &ReaderIdentity| {
-            context.marks.pipeline.names_only_fallback_topics()
+            context.traces.pipeline.names_only_fallback_topics()
                 && has_slot(read_by, |saved, own| saved.publication == own.publication) == Some(false)
                 && read_by.file.selected != own.selected
         };
         let is_alike = |read_by: &ReaderIdentity| {
             has_slot(read_by, SlotIdentity::is_same_database) != Some(false)
                 && read_by.file.has_overlapping_patterns(own)
-                && context.marks.pipeline.shares_destination(&read_by.file.destinations)
+                && context.traces.pipeline.shares_destination(&read_by.file.destinations)
                 && !is_separate(read_by)
         };
-        marks.sort_by_key(|mark| Reverse(mark.position().map(Position::log_coordinates)));
-        for mark in marks {
-            let read_by = mark.read_by.as_deref();
+        traces.sort_by_key(|trace| Reverse(trace.position().map(Position::log_coordinates)));
+        for trace in traces {
+            let read_by = trace.read_by.as_deref();
             // An older checkpoint tells only the id of its source.
-            let has_source = mark.checkpoint.as_ref().is_some_and(|saved| saved.source == source);
-            if self.is_mark_in_own_state_folder(&mark) || mark.pipeline == self.name && read_by.is_none_or(fits) {
-                runs.own.push(mark);
+            let has_source = trace.checkpoint.as_ref().is_some_and(|saved| saved.source == source);
+            if self.is_trace_in_own_state_folder(&trace) || trace.pipeline == self.name && read_by.is_none_or(fits) {
+                runs.own.push(trace);
             } else if read_by.is_some_and(|read_by| has_slot(read_by, SlotIdentity::is_same) == Some(true))
-                || read_by.map_or(has_source, is_alike) && !context.marks.is_sibling_pipeline(&mark.pipeline)
+                || read_by.map_or(has_source, is_alike) && !context.traces.is_sibling_pipeline(&trace.pipeline)
             {
-                runs.alike.push(mark);
+                runs.alike.push(trace);
             }
         }
         runs
     }
 
-    /// Whether the mark has this pipeline's name and lies in its state folder. Such a mark counts like the checkpoint.
-    pub fn is_mark_in_own_state_folder(&self, mark: &EarlierRunMark) -> bool {
-        mark.pipeline == self.name && matches!(mark.place, MarkOrigin::File(_))
+    /// Whether the trace has this pipeline's name and lies in its state folder. Such a trace counts like the checkpoint.
+    pub fn is_trace_in_own_state_folder(&self, trace: &EarlierRunTrace) -> bool {
+        trace.pipeline == self.name && matches!(trace.place, TraceOrigin::File(_))
     }
 
     /// Leaves a note for later starts, unless this is only a check or a visit.
     pub fn write_state_file_for_later_starts(&self, kind: StateFileKind, line: &str) {
         if let ReaderRole::Run(context) = &self.role {
-            context.marks.state_file(kind).write_best_effort(line);
+            context.traces.state_file(kind).write_best_effort(line);
         }
     }
 
@@ -135,27 +135,27 @@ impl PipelineIdentity {
 
     /// The error for a slot that an earlier start has seen another pipeline read; `None` if no start has.
     pub fn error_if_other_pipeline_used_slot(&self, slot: &str) -> Option<Box<OwnershipError>> {
-        let note = self.role.context()?.marks.state_file(StateFileKind::ForeignSlot);
+        let note = self.role.context()?.traces.state_file(StateFileKind::ForeignSlot);
         let slot = note.read().filter(|seen| seen == slot)?;
-        let place = MarkOrigin::File(note.path).to_string();
+        let place = TraceOrigin::File(note.path).to_string();
         Some(Box::new(OwnershipError::SlotSeenInUse { slot, place }))
     }
 
-    /// The error for a mark of this pipeline from which it cannot continue by itself.
-    pub(crate) fn checkpoint_gone_error(&self, mark: &EarlierRunMark) -> Box<OwnershipError> {
+    /// The error for a trace of this pipeline from which it cannot continue by itself.
+    pub(crate) fn checkpoint_gone_error(&self, trace: &EarlierRunTrace) -> Box<OwnershipError> {
         Box::new(OwnershipError::CheckpointGone {
-            place: mark.place.to_string(),
-            to_continue: match mark.checkpoint {
-                Some(_) => WaysOut::default().with(
-                    WayKind::Resume,
+            place: trace.place.to_string(),
+            to_continue: match trace.checkpoint {
+                Some(_) => Remedies::default().with(
+                    RemedyKind::Resume,
                     format!(
                         "restore the checkpoint, or {}, which may send the latest events again",
-                        self.position_import_remedy(mark)
+                        self.position_import_remedy(trace)
                     ),
                 ),
-                None => WaysOut::default()
+                None => Remedies::default()
                     .with(
-                        WayKind::Resume,
+                        RemedyKind::Resume,
                         "restore the checkpoint. If another instance has it in a file, move it to a shared store \
                          with `tailpost position import --from NAME.json` there, and restart this instance",
                     )
@@ -167,39 +167,39 @@ impl PipelineIdentity {
         })
     }
 
-    /// The error for a mark of a pipeline that this one may have been.
-    pub fn renamed_pipeline_error(&self, mark: &EarlierRunMark) -> Box<OwnershipError> {
+    /// The error for a trace of a pipeline that this one may have been.
+    pub fn renamed_pipeline_error(&self, trace: &EarlierRunTrace) -> Box<OwnershipError> {
         const IF_SAME: &str = "if this is that pipeline with a changed file";
-        let slot = mark.read_by.as_ref().and_then(|read_by| read_by.file.slot.as_ref());
+        let slot = trace.read_by.as_ref().and_then(|read_by| read_by.file.slot.as_ref());
         Box::new(OwnershipError::Renamed {
-            other: mark.pipeline.clone(),
-            place: mark.place.to_string(),
+            other: trace.pipeline.clone(),
+            place: trace.place.to_string(),
             to_continue: match slot {
-                Some(slot) => WaysOut::default().with_from_slot(format!(
+                Some(slot) => Remedies::default().with_from_slot(format!(
                     "{IF_SAME}, name the earlier `publication`, whose default is the slot's name, set `slot` to `{}` \
                      and start once with --from-slot",
                     slot.name
                 )),
-                None => WaysOut::default().with(
-                    WayKind::Resume,
-                    format!("{IF_SAME}, {}", self.position_import_remedy(mark)),
+                None => Remedies::default().with(
+                    RemedyKind::Resume,
+                    format!("{IF_SAME}, {}", self.position_import_remedy(trace)),
                 ),
             },
         })
     }
 
-    fn position_import_remedy(&self, mark: &EarlierRunMark) -> String {
+    fn position_import_remedy(&self, trace: &EarlierRunTrace) -> String {
         let import = self
             .role
             .context()
             .map(|context| context.format_cli_command("position import"));
         let import = import.unwrap_or_default();
-        match &mark.place {
-            MarkOrigin::File(path) => format!(
+        match &trace.place {
+            TraceOrigin::File(path) => format!(
                 "run `{import} --as-this --from {}`",
                 quote_for_shell(&path.to_string_lossy())
             ),
-            MarkOrigin::Server(_) => format!(
+            TraceOrigin::Server(_) => format!(
                 "run `tailpost position export --output FILE` with the earlier pipeline file, and then `{import} --as-this \
                  --from FILE`"
             ),
@@ -208,13 +208,13 @@ impl PipelineIdentity {
 
     /// The line of `tailpost check` for a pipeline that would skip events if it lost its checkpoint and its state folder.
     pub fn checkpoint_loss_risk_warning(&self, has_checkpoint: bool) -> Option<Finding> {
-        let marks = &self.role.context()?.marks;
-        let has_no_copy = marks.pipeline.checkpoint != CheckpointConfig::File && !marks.has_checkpoint_copy();
-        let why = marks
+        let traces = &self.role.context()?.traces;
+        let has_no_copy = traces.pipeline.checkpoint != CheckpointConfig::File && !traces.has_checkpoint_copy();
+        let why = traces
             .why_state_folder_is_temporary()
             .or(match (has_no_copy, has_checkpoint) {
                 (true, true) => Some("has no copy of the checkpoint"),
-                (true, false) if !marks.state_dir.exists() => Some("does not exist yet"),
+                (true, false) if !traces.state_dir.exists() => Some("does not exist yet"),
                 _ => None,
             })?;
         Some(Finding::warning(
@@ -223,7 +223,7 @@ impl PipelineIdentity {
                 "the pipeline begins at the end of the log, and the state folder `{}` {why}. If the checkpoint is \
                  lost and that folder does not last, no halt can be kept: the next start skips events. Remedy: give \
                  --state-dir a folder that lasts, or remove `start` after the first start",
-                marks.state_dir.display()
+                traces.state_dir.display()
             ),
         ))
     }

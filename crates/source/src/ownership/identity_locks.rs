@@ -14,7 +14,7 @@ use tailpost_core::scope::Scope;
 /// The locks of a connection that is closing vanish one by one. So a foreign reader is believed only if it is still there
 /// after this time.
 pub const RECHECK_DELAY: Duration = Duration::from_millis(500);
-/// Locks take the server's memory. Above this number of patterns, a badge says less about them.
+/// Locks take the server's memory. Above this number of patterns, an identity lock says less about them.
 const MAX_PATTERNS: usize = 16;
 /// Stands for a schema or table that a pattern does not name exactly.
 const WILDCARD: &str = "*";
@@ -24,7 +24,7 @@ const ANY: &str = "?";
 /// The lock numbers by which the instances of one pipeline know each other.
 #[derive(Debug, Clone)]
 pub struct IdentityLocks {
-    /// Every tailpost that has badges holds this lock.
+    /// Every tailpost that has identity locks holds this lock.
     product: i64,
     name: i64,
     /// The locks for this pipeline's patterns.
@@ -44,7 +44,7 @@ pub enum LockHolder {
     OtherName,
     /// A pipeline with the same name that selects other events.
     OtherScope,
-    /// Another program, or a tailpost without badges.
+    /// Another program, or a tailpost without identity locks.
     Unknown,
 }
 

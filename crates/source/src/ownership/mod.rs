@@ -8,12 +8,12 @@ mod delete_unpublished;
 mod first_start;
 mod identity_locks;
 mod recovery_flag;
+mod remedies;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
 #[cfg(test)]
 mod tests;
 mod unsent_rows;
-mod ways_out;
 
 use std::io::IsTerminal;
 use std::path::PathBuf;
@@ -33,7 +33,7 @@ use tailpost_core::position::{
 };
 use tailpost_core::report::shell::pipeline_arguments;
 use tailpost_core::scope::Scope;
-use tailpost_stores::marks::{EarlierRunSearch, FoundMarks, StateFileKind};
+use tailpost_stores::traces::{EarlierRunSearch, FoundTraces, StateFileKind};
 use tokio::time::timeout;
 pub use unsent_rows::UnsentRows;
 
@@ -42,7 +42,7 @@ use super::{LogChannel, RecoveryOverride, SourceError};
 /// How long a start waits for its first look at a shared checkpoint. The checkpoint is compared again when it is claimed.
 const CHECKPOINT_PEEK_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// One pipeline, as its source presents it to checkpoints, locks and the marks of earlier runs.
+/// One pipeline, as its source presents it to checkpoints, locks and the traces of earlier runs.
 #[derive(Debug)]
 pub struct PipelineIdentity {
     name: String,
@@ -85,35 +85,35 @@ impl ReaderRole {
 /// Where a pipeline is kept, and how it was started.
 #[derive(Debug)]
 struct StartContext {
-    marks: EarlierRunSearch,
+    traces: EarlierRunSearch,
     file: PathBuf,
     flag: Option<GivenFlag>,
     /// The history without the checkpoint's part.
     flags: RecoveryFlagHistory,
 }
 
-/// The position that a connection starts from, or else the marks of earlier runs.
+/// The position that a connection starts from, or else the traces of earlier runs.
 #[derive(Debug, Default)]
-pub struct PositionOrMarks {
+pub struct PositionOrTraces {
     pub from: Option<Position>,
-    pub marks: FoundMarks,
+    pub traces: FoundTraces,
 }
 
 impl PipelineIdentity {
     /// The identity of a pipeline that runs from this file.
-    pub fn for_run(marks: EarlierRunSearch, file: PathBuf, flag: Option<GivenFlag>) -> Self {
+    pub fn for_run(traces: EarlierRunSearch, file: PathBuf, flag: Option<GivenFlag>) -> Self {
         let flags = RecoveryFlagHistory {
-            here: marks.recovery_flags_of_last_local_run(),
-            removed: marks
+            here: traces.recovery_flags_of_last_local_run(),
+            removed: traces
                 .state_file(flag_removal_file_kind())
                 .read()
                 .and_then(|count| count.parse().ok())
                 .unwrap_or(0),
             ..RecoveryFlagHistory::default()
         };
-        let identity = Self::for_temporary_reader(marks.pipeline.name.clone(), &marks.pipeline);
+        let identity = Self::for_temporary_reader(traces.pipeline.name.clone(), &traces.pipeline);
         let context = StartContext {
-            marks,
+            traces,
             file,
             flag,
             flags,
@@ -126,10 +126,10 @@ impl PipelineIdentity {
     }
 
     /// The identity with which `tailpost check` predicts a start.
-    pub fn for_check(marks: EarlierRunSearch, file: PathBuf) -> Self {
-        let identity = Self::for_temporary_reader(marks.pipeline.name.clone(), &marks.pipeline);
+    pub fn for_check(traces: EarlierRunSearch, file: PathBuf) -> Self {
+        let identity = Self::for_temporary_reader(traces.pipeline.name.clone(), &traces.pipeline);
         let context = StartContext {
-            marks,
+            traces,
             file,
             flag: None,
             flags: RecoveryFlagHistory::default(),
@@ -195,12 +195,12 @@ impl PipelineIdentity {
 
     /// `None` for a reader beside the pipeline.
     pub fn pipeline(&self) -> Option<&Pipeline> {
-        Some(&self.role.context()?.marks.pipeline)
+        Some(&self.role.context()?.traces.pipeline)
     }
 
     /// Reads the checkpoint without a claim; `None` if there is none, or if it cannot be read at once.
     pub async fn peek_checkpoint(&self) -> Option<Position> {
-        let peeking = Box::pin(self.role.context()?.marks.peek_position());
+        let peeking = Box::pin(self.role.context()?.traces.peek_position());
         timeout(CHECKPOINT_PEEK_TIMEOUT, peeking).await.ok()?.ok()?
     }
 
@@ -262,16 +262,16 @@ impl PipelineIdentity {
         log.batches.last_sent_position().is_some() || self.is_remote_checkpoint_verified_as_own()
     }
 
-    /// Gets the start position as [`LogChannel::resolve_start_position`] does. Without one, searches for marks of earlier runs.
+    /// Gets the start position as [`LogChannel::resolve_start_position`] does. Without one, searches for traces of earlier runs.
     pub async fn load_start_position(
         &self,
         rows: &dyn UnsentRows,
         log: &mut LogChannel,
-    ) -> Result<PositionOrMarks, SourceError> {
+    ) -> Result<PositionOrTraces, SourceError> {
         let beginning = self
-            .position_or_earlier_run_marks(log.resolve_start_position().await?)
+            .position_or_earlier_run_traces(log.resolve_start_position().await?)
             .await;
-        for place in &beginning.marks.unread {
+        for place in &beginning.traces.unread {
             tracing::warn!(
                 place,
                 "the pipeline has no checkpoint, and a place that could show an earlier start cannot be read"
@@ -280,17 +280,17 @@ impl PipelineIdentity {
         if let (None, Some(context)) = (&beginning.from, self.role.context())
             && !self.has_counted_old_rows.swap(true, Ordering::Relaxed)
         {
-            unsent_rows::warn_of_unsent_rows(rows, &context.marks.pipeline).await;
+            unsent_rows::warn_of_unsent_rows(rows, &context.traces.pipeline).await;
         }
         Ok(beginning)
     }
 
-    pub async fn position_or_earlier_run_marks(&self, from: Option<Position>) -> PositionOrMarks {
-        let marks = match (&from, self.role.context()) {
-            (None, Some(context)) => Box::pin(context.marks.find_earlier_runs()).await,
-            _ => FoundMarks::default(),
+    pub async fn position_or_earlier_run_traces(&self, from: Option<Position>) -> PositionOrTraces {
+        let traces = match (&from, self.role.context()) {
+            (None, Some(context)) => Box::pin(context.traces.find_earlier_runs()).await,
+            _ => FoundTraces::default(),
         };
-        PositionOrMarks { from, marks }
+        PositionOrTraces { from, traces }
     }
 }
 
@@ -298,7 +298,7 @@ impl StartContext {
     fn record_recovery_flag_removal(&self, history: RecoveryFlagHistory) {
         if self.flag.is_none() && history.is_any_flag_still_set() {
             for kind in [StateFileKind::FlagsRemoved, flag_removal_file_kind()] {
-                self.marks
+                self.traces
                     .state_file(kind)
                     .write_best_effort(&history.use_count().to_string());
             }
@@ -309,7 +309,7 @@ impl StartContext {
     fn format_cli_command(&self, words: &str) -> String {
         format!(
             "tailpost {words} {}",
-            pipeline_arguments(&self.file, &self.marks.state_dir)
+            pipeline_arguments(&self.file, &self.traces.state_dir)
         )
     }
 }

@@ -8,7 +8,7 @@ use std::path::Path;
 use RecoveryOverride::{AcceptGap, FromSlot, Nothing};
 use tailpost_config as config;
 use tailpost_core::position::{Lsn, PostgresPosition, SlotIdentity};
-use tailpost_stores::marks::{EarlierRunMark, MarkOrigin, MarkedCheckpoint};
+use tailpost_stores::traces::{EarlierRunTrace, TraceOrigin, TracedCheckpoint};
 
 use super::*;
 use crate::OwnershipError;
@@ -98,14 +98,14 @@ impl Starter {
 }
 
 /// The copy of the checkpoint that a pipeline with these edits leaves at a clean stop.
-pub fn mark_of(edits: &[Edit]) -> EarlierRunMark {
+pub fn trace_of(edits: &[Edit]) -> EarlierRunTrace {
     let starter = Starter::new(edits, Nothing);
     let position = starter.checkpoint();
-    EarlierRunMark {
+    EarlierRunTrace {
         pipeline: starter.identity.name,
-        place: MarkOrigin::File("copy".into()),
+        place: TraceOrigin::File("copy".into()),
         read_by: position.reader_identity().cloned(),
-        checkpoint: Some(MarkedCheckpoint {
+        checkpoint: Some(TracedCheckpoint {
             source: "s".to_owned(),
             position,
             can_resume: true,
@@ -114,10 +114,10 @@ pub fn mark_of(edits: &[Edit]) -> EarlierRunMark {
     }
 }
 
-/// The name of the error's variant. Also checks that its text has its ways out.
+/// The name of the error's variant. Also checks that its text has its remedies.
 pub fn halt_name(error: impl Into<SourceError>) -> String {
     let error: SourceError = error.into();
-    assert!(error.to_string().ends_with(&error.ways_out().to_string()), "{error}");
+    assert!(error.to_string().ends_with(&error.remedies().to_string()), "{error}");
     let shown = format!("{error:?}");
     shown.split(' ').next().unwrap().rsplit('(').next().unwrap().to_owned()
 }

@@ -96,12 +96,12 @@ fn a_flag_that_stays_on_the_command_line_is_ignored() {
 }
 
 #[test]
-fn a_halt_mentions_an_ignored_flag_only_if_that_flag_is_a_way_out() {
+fn a_halt_mentions_an_ignored_flag_only_if_that_flag_is_a_remedy() {
     for (flag, is_mentioned) in [(FromSlot, true), (AcceptGap, false)] {
         let checkpoint = Starter::new(&[], flag).checkpoint();
         let starter = Starter::new(&[SLOT], flag);
         let halt = starter.start(Some(&checkpoint), &EarlierRuns::default()).unwrap_err();
-        let halt = starter.identity.explain_ways_out(halt.into());
+        let halt = starter.identity.explain_remedies(halt.into());
         assert_eq!(matches!(halt, SourceError::FlagUsed { number: 2, .. }), is_mentioned);
     }
 }

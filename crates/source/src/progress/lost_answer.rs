@@ -11,7 +11,7 @@ use tokio::time::sleep;
 use crate::progress::preparation::note_work;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(10);
-/// The patience for a connection on which each arriving byte is noticed.
+/// The timeout for a connection on which each arriving byte is noticed.
 pub const MUTE_AFTER: Duration = Duration::from_secs(30);
 
 /// The result of one look at a request.
@@ -34,10 +34,10 @@ impl RequestState {
     }
 }
 
-/// Returns once `look` has found for `patience` that the server neither works on a request nor sends its answer.
+/// Returns once `look` has found for `timeout` that the server neither works on a request nor sends its answer.
 /// A failed look proves nothing: the server may only refuse a further connection.
 pub fn wait_until_answer_is_lost<'a, E: 'a, F>(
-    patience: Duration,
+    timeout: Duration,
     mut look: impl FnMut() -> F + Send + 'a,
 ) -> BoxFuture<'a, ()>
 where
@@ -47,7 +47,7 @@ where
     note_work();
     Box::pin(async move {
         let mut silence = Duration::ZERO;
-        while silence < patience {
+        while silence < timeout {
             sleep(POLL_INTERVAL).await;
             match Box::pin(look()).await {
                 Ok(RequestState::Advances) => {

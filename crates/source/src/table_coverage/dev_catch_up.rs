@@ -45,7 +45,7 @@ impl DevCatchUp {
     pub fn note_row(&self, place: RowPlace, xid: u32, relation: u32, change: &Change) {
         let mut rows = self.lock();
         rows.read
-            .extend(fingerprint(relation, change).map(|print| (place, (xid, print))));
+            .extend(fingerprint(relation, change).map(|fingerprint| (place, (xid, fingerprint))));
         if rows.read.len() > MAX_REMEMBERED_ROWS {
             rows.read.pop_first();
         }
@@ -60,8 +60,8 @@ impl DevCatchUp {
         let mut read = std::mem::take(&mut rows.read);
         read.retain(|(commit, ..), (xid, _)| *commit < sent_before && is_copied(*xid));
         let mut expected = HashMap::new();
-        for (_, print) in read.values() {
-            *expected.entry(*print).or_default() += 1;
+        for (_, fingerprint) in read.values() {
+            *expected.entry(*fingerprint).or_default() += 1;
         }
         *rows = RecentRows {
             read,
@@ -84,7 +84,7 @@ impl DevCatchUp {
     /// Whether an earlier slot has sent this copied row. Each sent row matches one copy.
     pub fn take_if_sent(&self, relation: u32, change: &Change) -> bool {
         let mut rows = self.lock();
-        let count = fingerprint(relation, change).and_then(|print| rows.expected.get_mut(&print));
+        let count = fingerprint(relation, change).and_then(|fingerprint| rows.expected.get_mut(&fingerprint));
         count.filter(|count| **count > 0).map(|count| *count -= 1).is_some()
     }
 }

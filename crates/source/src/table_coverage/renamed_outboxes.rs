@@ -13,7 +13,7 @@ use tailpost_core::row::NameCase;
 use tailpost_core::scope::Scope;
 
 use crate::PipelineIdentity;
-use crate::error::{Fault, WaysOut};
+use crate::error::{Fault, Remedies};
 use crate::ownership::ApprovedStart;
 
 /// A checkpoint must stay small.
@@ -23,7 +23,7 @@ const MAX_RENAMED_OUTBOXES: usize = 256;
 #[error(
     "the log has a row of `{table}`, which was an outbox until it was renamed or detached, and the pipeline does not \
      select this name. Remedy: {}",
-    self.ways_out()
+    self.remedies()
 )]
 pub struct RowInRenamedOutbox {
     /// As `schema.table`.
@@ -36,8 +36,8 @@ impl RowInRenamedOutbox {
         ..Fault::HALT
     };
 
-    pub fn ways_out(&self) -> WaysOut {
-        WaysOut::default()
+    pub fn remedies(&self) -> Remedies {
+        Remedies::default()
             .with_advice(format!("add `{}` to `outbox.tables`, and start again", self.table))
             .with_accept_gap(
                 "to skip its rows for good, such as copies of delivered events, start once with --accept-gap. A replay \

@@ -124,7 +124,7 @@ pub(crate) fn row_to_change(table: &TableDescription, mut row: Row, max_row_byte
             )),
         });
     }
-    let mut flaws = Vec::new();
+    let mut reasons = Vec::new();
     for (value, column) in row.values.iter_mut().zip(&table.table.columns) {
         let fault = match value {
             CellValue::Text(text) if str::from_utf8(text).is_err() => {
@@ -134,7 +134,7 @@ pub(crate) fn row_to_change(table: &TableDescription, mut row: Row, max_row_byte
             CellValue::Bytes(_) if column.kind != ColumnKind::Binary => "is not valid in its character set",
             _ => continue,
         };
-        flaws.push(UnreadableReason {
+        reasons.push(UnreadableReason {
             reason: format!(
                 "column `{}` {fault}. Remedy: fix the application that writes it",
                 column.name
@@ -148,5 +148,5 @@ pub(crate) fn row_to_change(table: &TableDescription, mut row: Row, max_row_byte
         before: None,
         after: Some(row),
     });
-    flaws.into_iter().fold(change, Change::with_unreadable_reason)
+    reasons.into_iter().fold(change, Change::with_unreadable_reason)
 }

@@ -43,13 +43,13 @@ impl RowKeySpillFile {
         Ok(self)
     }
 
-    /// Passes on the next rows, `most` at most. They stay the next rows until [`Self::skip_rows`] is called.
-    pub(crate) fn peek_rows(&self, most: usize, mut take: impl FnMut(QueryRow)) -> Result<(), TableError> {
+    /// Passes on the next rows, `max` at most. They stay the next rows until [`Self::skip_rows`] is called.
+    pub(crate) fn peek_rows(&self, max: usize, mut take: impl FnMut(QueryRow)) -> Result<(), TableError> {
         // SQLite numbers the rows from 1.
         let mut select = self
             .database
             .prepare("SELECT * FROM rows WHERE rowid > ?1 ORDER BY rowid LIMIT ?2")?;
-        let mut rows = select.query([self.skipped, most as i64])?;
+        let mut rows = select.query([self.skipped, max as i64])?;
         while let Some(row) = rows.next()? {
             let cell = |at| row.get(at).map(|cell: Option<Vec<u8>>| cell.map(Bytes::from));
             take((0..self.cells_per_row).map(cell).collect::<Result<_, _>>()?);

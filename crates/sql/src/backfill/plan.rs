@@ -12,7 +12,7 @@ use tailpost_source::{SourceError, TableError};
 use super::order::RowOrder;
 use crate::backfill::replay::build_wanted_rows_condition;
 use crate::refill::migration::has_rows_older_than_counter;
-use crate::refill::rows::doubtful_rows_condition;
+use crate::refill::rows::uncertain_rows_condition;
 use crate::{TableConnection, TableDescription, TimeColumn, join_with_and};
 
 const NAME_THE_TIME: &str = "name the column with the event's time in `columns.timestamp` of the outbox processor, or \
@@ -165,9 +165,9 @@ pub(super) async fn plan_table(
         (None, None) => match &plan.purpose {
             BackfillPurpose::Refill(pipeline, before) => {
                 let time = time.ok();
-                let doubtful = doubtful_rows_condition(&table, time.as_ref(), before);
+                let uncertain = uncertain_rows_condition(&table, time.as_ref(), before);
                 let order_by = named_order(pipeline, |pattern| pattern_matches_table(pattern, &table));
-                (time, doubtful, order_by)
+                (time, uncertain, order_by)
             }
             _ => (None, None, &[][..]),
         },

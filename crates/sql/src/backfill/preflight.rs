@@ -92,9 +92,7 @@ async fn check_table_for_backfill(
         Finding::good(EXISTING, format!("the backfill publishes {rows} of `{}`", table.name)),
         check_order_ambiguity(plan, connection, planned)
             .await?
-            .map_or(Finding::good(BACKFILL, order), |doubt| {
-                Finding::warning(BACKFILL, doubt)
-            }),
+            .map_or(Finding::good(BACKFILL, order), |risk| Finding::warning(BACKFILL, risk)),
     ];
     if planned.is_masked && planned.seal.is_none() {
         let text = format!(

@@ -86,12 +86,12 @@ pub(crate) async fn build_wanted_rows_condition(
     };
     let column = &table.columns[time.at].quoted;
     // Languages write 0, the year 1 or the start of 1970 for a time that was never set.
-    let least = if table.column_kind(time.at) == ColumnKind::Integer {
+    let min = if table.column_kind(time.at) == ColumnKind::Integer {
         "1"
     } else {
         "TIMESTAMP '1970-01-02 00:00:00'"
     };
-    let is_unset = format!("({column} >= {least} OR {in_range}) IS NOT TRUE");
+    let is_unset = format!("({column} >= {min} OR {in_range}) IS NOT TRUE");
     let wanted = format!("({in_range}) AND ({earlier}) IS NOT TRUE");
     let spent = fields
         .layout

@@ -143,9 +143,9 @@ impl Snapshot for SqlSnapshot<'_> {
             let planned = plan_table(plan, connection, table.clone(), start.after.as_ref()).await?;
             if start.total.is_none()
                 && start.refill.is_none()
-                && let Some(doubt) = check_order_ambiguity(plan, connection, &planned).await?
+                && let Some(risk) = check_order_ambiguity(plan, connection, &planned).await?
             {
-                tracing::warn!("{doubt}");
+                tracing::warn!("{risk}");
             }
             self.tables.push(planned);
         }
@@ -158,7 +158,7 @@ impl Snapshot for SqlSnapshot<'_> {
         self.end = connection.query_log_end().await?;
         for planned in with_progress("finding the rows of the gap", &mut self.tables) {
             if planned.knows_read_rows {
-                planned.want_rows_from_first_doubtful(connection).await?;
+                planned.want_rows_from_first_uncertain(connection).await?;
                 connection.release_table_locks(&planned.table).await?;
             }
         }

@@ -5,7 +5,7 @@ pub(crate) mod rows;
 
 use migration::{before_bound_despite_migration, is_altered_after};
 use rows::is_dated_by_server;
-use tailpost_backfill::refill::doubts::{OutboxOutlook, OutboxTraits, OutboxWords, RowsToRefill, TableEvidence};
+use tailpost_backfill::refill::risks::{OutboxOutlook, OutboxTraits, OutboxWords, RowsToRefill, TableEvidence};
 use tailpost_backfill::refill::survey::{MAY_MISS_TABLES, PipelinePast, RefillOutlook, RefillSurvey};
 use tailpost_config::pipeline::find_column;
 use tailpost_core::position::{HighestKeys, Horizon, LogCoordinates, Position, RowsBeforeGap};
@@ -72,7 +72,7 @@ fn describe_outbox(past: PipelinePast<'_>, table: &TableDescription, has_known_o
         },
         has_event_ids: table.require_id_column(&fields).is_ok(),
         has_known_order,
-        order_flaw: None,
+        order_ambiguity: None,
         expires: false,
     }
 }
@@ -109,12 +109,12 @@ pub(crate) async fn survey_gap(
     let tables = plan_tables(&plan, &mut connection, tables, None, None).await?;
     for mut planned in with_progress("surveying the gap", tables) {
         if planned.knows_read_rows {
-            planned.want_rows_from_first_doubtful(&mut connection).await?;
+            planned.want_rows_from_first_uncertain(&mut connection).await?;
         }
         let mut rows = count_rows_to_refill(&mut connection, past, &survey.before, &planned).await?;
         if planned.is_order_named {
-            let flaw = check_order_ambiguity(&plan, &mut connection, &planned).await?;
-            rows.traits.order_flaw = flaw.map(Diagnosis::from_message);
+            let ambiguity = check_order_ambiguity(&plan, &mut connection, &planned).await?;
+            rows.traits.order_ambiguity = ambiguity.map(Diagnosis::from_message);
         }
         survey.outboxes.push(rows);
     }
@@ -173,7 +173,7 @@ async fn count_rows_to_refill(
     let conditions = conditions.map(|condition| format!("{wanted} AND {condition}"));
     let [count, maybe_left_out, maybe_outdated, marked_sent] =
         connection.count_per_condition(table, conditions).await?;
-    // A counter in the primary key is as doubtful as any other, unless the log has shown such keys before the gap.
+    // A counter in the primary key is as uncertain as any other, unless the log has shown such keys before the gap.
     let (first, read_keys) = (order.columns[0], past.saved.and_then(Position::horizons));
     let may_be_new_key = table.key.contains(&first)
         && read_keys.is_none_or(|read| read.keys.of(|name| table.matches_name_in_log(name)).is_none())
@@ -252,17 +252,17 @@ pub(crate) async fn look_ahead(
     let mut outlook = RefillOutlook::default();
     if !connection.warnings_of_unseen_matches().await?.is_empty() {
         let text = format!("{MAY_MISS_TABLES}. Remedy: grant SELECT on their whole database");
-        outlook.doubts.push(Diagnosis::from_message(text));
+        outlook.risks.push(Diagnosis::from_message(text));
     }
     if let Some(obstacle) = connection.find_obstacle_to_horizons().await? {
-        outlook.doubts.push(Diagnosis::from_message(obstacle));
+        outlook.risks.push(Diagnosis::from_message(obstacle));
     } else if past
         .saved
         .is_some_and(|saved| saved.reached_horizon().is_none() && saved.backfill_position().is_none())
     {
         let text = "the checkpoint does not show yet which rows were read. Remedy: let the pipeline catch up, and end any \
                     transaction that has been open since its start. After a GRANT, restart tailpost";
-        outlook.doubts.push(Diagnosis::from_message(text));
+        outlook.risks.push(Diagnosis::from_message(text));
     }
     let plan = past.refill_plan(RowsBeforeGap::default());
     for table in with_progress("checking the refill", &tables) {
@@ -271,18 +271,18 @@ pub(crate) async fn look_ahead(
         let mut traits = describe_outbox(past, table, is_named || has_counter);
         if is_named && past.pipeline.refill {
             for planned in plan_tables(&plan, &mut connection, vec![table.clone()], None, None).await? {
-                let flaw = check_order_ambiguity(&plan, &mut connection, &planned).await?;
-                traits.order_flaw = flaw.map(Diagnosis::from_message);
+                let ambiguity = check_order_ambiguity(&plan, &mut connection, &planned).await?;
+                traits.order_ambiguity = ambiguity.map(Diagnosis::from_message);
             }
         }
-        let doubts = find_doubts_about_table(&mut connection, past, table).await?;
-        outlook.outboxes.push(OutboxOutlook { traits, doubts });
+        let risks = find_risks_about_table(&mut connection, past, table).await?;
+        outlook.outboxes.push(OutboxOutlook { traits, risks });
     }
     connection.close().await;
     Ok(outlook)
 }
 
-async fn find_doubts_about_table(
+async fn find_risks_about_table(
     connection: &mut TableConnection,
     past: PipelinePast<'_>,
     table: &TableDescription,
@@ -330,7 +330,5 @@ async fn find_doubts_about_table(
              transaction that has been open since the migration",
         )
     });
-    Ok(Vec::from_iter(
-        [evidence.doubt(), marked, altered].into_iter().flatten(),
-    ))
+    Ok(Vec::from_iter([evidence.risk(), marked, altered].into_iter().flatten()))
 }

@@ -17,7 +17,7 @@ const FURTHEST_ZONE: SignedDuration = SignedDuration::from_hours(14);
 const CLOCK_SKEW: SignedDuration = SignedDuration::from_mins(10);
 
 /// The SQL condition for the rows that may be missing; `None` if any row may be missing.
-pub(crate) fn doubtful_rows_condition(
+pub(crate) fn uncertain_rows_condition(
     table: &TableDescription,
     time: Option<&TimeColumn>,
     before: &RowsBeforeGap,
@@ -102,8 +102,8 @@ fn is_present_time(default: &str) -> bool {
 }
 
 impl TableToBackfill {
-    /// Widens `wanted` from the doubtful rows to all rows from the first of them on.
-    pub(crate) async fn want_rows_from_first_doubtful(
+    /// Widens `wanted` from the uncertain rows to all rows from the first of them on.
+    pub(crate) async fn want_rows_from_first_uncertain(
         &mut self,
         connection: &mut TableConnection,
     ) -> Result<(), SourceError> {
@@ -133,7 +133,7 @@ impl TableToBackfill {
         };
         let mut later = table.at_least_condition(at, &table.key_text(at, &first)?);
         if !table.key.contains(&at) {
-            // A doubtful row without a place in the order must stop the refill.
+            // A uncertain row without a place in the order must stop the refill.
             later = format!("{later} OR {column} IS NULL AND {}", self.wanted);
         }
         self.wanted = join_with_and([Some(later), table.published.clone()]);

@@ -15,7 +15,7 @@ use tailpost_core::time::calendar::format_rfc3339_millis;
 /// One event and the outcome of its delivery, as input for the audit log and the dispatch records.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AuditEntry {
-    pub about: EventMetadata,
+    pub metadata: EventMetadata,
     /// The event's position in the source's log.
     pub position: String,
     /// The commit time of the event's transaction, in microseconds since 1970.
@@ -80,9 +80,9 @@ impl AuditEntry {
     pub(super) fn write_line(&self, out: &mut Vec<u8>, names: &AuditFieldNames, mapped: &[String], sink: &str) {
         out.push(b'{');
         let mut object = JsonObjectWriter { out, first: true };
-        object.write_text_field(&names.outbox_id, Some(&self.about.event_id));
-        object.write_text_field(&names.event_name, self.about.event_type.as_deref());
-        let mut values = self.about.audited.iter();
+        object.write_text_field(&names.outbox_id, Some(&self.metadata.event_id));
+        object.write_text_field(&names.event_name, self.metadata.event_type.as_deref());
+        let mut values = self.metadata.audited.iter();
         for name in mapped {
             object.write_text_field(name, values.next().and_then(Option::as_deref));
         }
@@ -100,9 +100,9 @@ impl AuditEntry {
     pub(super) fn write_dispatch_record(&self, out: &mut Vec<u8>, pipeline: &str, sink: &str) {
         out.push(b'{');
         let mut object = JsonObjectWriter { out, first: true };
-        object.write_text_field("outbox_id", Some(&self.about.event_id));
+        object.write_text_field("outbox_id", Some(&self.metadata.event_id));
         object.write_text_field("pipeline_id", Some(pipeline));
-        object.write_text_field("event_name", self.about.event_type.as_deref());
+        object.write_text_field("event_name", self.metadata.event_type.as_deref());
         object.write_text_field("sink", Some(sink));
         object.write_text_field("dispatch_status", Some(self.outcome.label()));
         object.write_text_field("reason", self.outcome.reason());
@@ -119,8 +119,8 @@ impl AuditEntry {
         DispatchRecord {
             origin: Arc::clone(origin),
             sink: Arc::clone(sink),
-            outbox_id: self.about.event_id.clone(),
-            event_name: self.about.event_type.clone(),
+            outbox_id: self.metadata.event_id.clone(),
+            event_name: self.metadata.event_type.clone(),
             status: self.outcome.label(),
             severity: match self.outcome {
                 AuditOutcome::Published | AuditOutcome::Skipped(_) => Severity::Info,
@@ -192,7 +192,7 @@ pub(super) mod tests {
     /// The audit entry of the event with this number.
     pub(in crate::audit) fn entry(number: u64) -> AuditEntry {
         AuditEntry {
-            about: EventMetadata {
+            metadata: EventMetadata {
                 event_id: format!("e{number}"),
                 id_scope: None,
                 event_type: Some("placed".to_owned()),

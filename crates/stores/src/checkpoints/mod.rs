@@ -129,9 +129,9 @@ impl AcceptedGapTracker {
         let Some(position) = self.loaded.take() else {
             return false;
         };
-        let is_news = self.reported.as_ref() != Some(&position);
+        let has_changed = self.reported.as_ref() != Some(&position);
         self.reported = Some(position);
-        is_news
+        has_changed
     }
 }
 

@@ -165,7 +165,7 @@ impl StoredDeadLetter {
 impl From<&DeadLetter> for StoredDeadLetter {
     fn from(new: &DeadLetter) -> Self {
         let text = |bytes: &Bytes| String::from_utf8_lossy(bytes).into_owned();
-        let (record, about) = (&new.record, new.record.about.as_deref());
+        let (record, metadata) = (&new.record, new.record.metadata.as_deref());
         let notes = new
             .optional_headers()
             .into_iter()
@@ -176,9 +176,9 @@ impl From<&DeadLetter> for StoredDeadLetter {
             sink: new.sink.clone(),
             position: new.position.clone(),
             event_id: text(&new.event_id),
-            event_type: about.and_then(|about| about.event_type.clone()),
-            aggregate_type: about.and_then(|about| about.aggregate_type.clone()),
-            aggregate_id: about.and_then(|about| about.aggregate_id.clone()),
+            event_type: metadata.and_then(|metadata| metadata.event_type.clone()),
+            aggregate_type: metadata.and_then(|metadata| metadata.aggregate_type.clone()),
+            aggregate_id: metadata.and_then(|metadata| metadata.aggregate_id.clone()),
             reason: new.reason.label().to_owned(),
             detail: new.detail.to_owned(),
             error: new.error.clone(),
@@ -211,7 +211,7 @@ impl StoredDeadLetter {
             let value = header.and_then(|header| header.value.as_ref());
             value.map(|value| String::from_utf8_lossy(value).into_owned())
         };
-        let about = record.about.as_deref();
+        let metadata = record.metadata.as_deref();
         let notes = own.iter().filter(|header| !names::OF_FIELDS.contains(&&*header.name));
         let notes = notes.map(|header| {
             let value = header.value.as_deref().unwrap_or_default();
@@ -223,9 +223,9 @@ impl StoredDeadLetter {
             sink: text(names::SINK).unwrap_or_default(),
             position: text(names::POSITION).unwrap_or_default(),
             event_id: text(names::EVENT_ID).unwrap_or_default(),
-            event_type: about.and_then(|about| about.event_type.clone()),
-            aggregate_type: about.and_then(|about| about.aggregate_type.clone()),
-            aggregate_id: about.and_then(|about| about.aggregate_id.clone()),
+            event_type: metadata.and_then(|metadata| metadata.event_type.clone()),
+            aggregate_type: metadata.and_then(|metadata| metadata.aggregate_type.clone()),
+            aggregate_id: metadata.and_then(|metadata| metadata.aggregate_id.clone()),
             reason: text(names::REASON).unwrap_or_default(),
             detail: text(names::DETAIL).unwrap_or_default(),
             error: text(names::ERROR).unwrap_or_default(),
@@ -249,7 +249,7 @@ impl StoredDeadLetter {
             value: self.value.clone(),
             headers: self.headers.clone(),
             timestamp_ms: self.record_timestamp_ms,
-            about: Some(Box::new(self.event_identity())),
+            metadata: Some(Box::new(self.event_identity())),
             encoded_from: None,
         }
     }

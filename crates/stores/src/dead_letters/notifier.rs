@@ -92,15 +92,15 @@ pub fn create_notices_for_webhook(pipeline: &Pipeline) -> Option<DeadLetterNotic
 fn build_notice(dead_letter: &DeadLetter, fields: &EventHeaderNames) -> DeadLetterNotice {
     let letter = StoredDeadLetter::from(dead_letter);
     // A record for Kafka describes its event only in its headers.
-    let about = match &dead_letter.record.about {
-        Some(about) => about.as_ref().clone(),
+    let metadata = match &dead_letter.record.metadata {
+        Some(metadata) => metadata.as_ref().clone(),
         None => fields.parse_event_identity(&letter.headers),
     };
     DeadLetterNotice {
         event_id: letter.event_id,
-        event_type: about.event_type,
-        aggregate_type: about.aggregate_type,
-        aggregate_id: about.aggregate_id,
+        event_type: metadata.event_type,
+        aggregate_type: metadata.aggregate_type,
+        aggregate_id: metadata.aggregate_id,
         reason: letter.reason,
         detail: letter.detail,
         source: letter.source,

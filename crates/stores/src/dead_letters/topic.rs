@@ -254,7 +254,7 @@ pub fn replay_marker_record(topic: &str, partition: i32, offset: i64, now: Syste
             header(names::OUTCOME, outcome.to_owned()),
         ],
         timestamp_ms: i64::try_from(since.as_millis()).unwrap_or(i64::MAX),
-        about: None,
+        metadata: None,
         encoded_from: None,
     }
 }
@@ -268,7 +268,7 @@ fn classify_record(mut record: Record, fields: &EventHeaderNames) -> TopicRecord
             .map(|value| String::from_utf8_lossy(value).into_owned())
     };
     if text(names::REASON).is_some() {
-        record.about = Some(Box::new(fields.parse_event_identity(&record.headers)));
+        record.metadata = Some(Box::new(fields.parse_event_identity(&record.headers)));
         return TopicRecordKind::DeadLetter(Box::new(StoredDeadLetter::from_record(&record)));
     }
     let key = record.key.as_deref().and_then(|key| std::str::from_utf8(key).ok());
@@ -313,7 +313,7 @@ mod tests {
             value: None,
             headers: headers.iter().map(header).collect(),
             timestamp_ms: 5,
-            about: None,
+            metadata: None,
             encoded_from: None,
         }
     }

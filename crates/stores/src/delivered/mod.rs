@@ -23,7 +23,7 @@ use tailpost_config::{CheckpointConfig, CleanupConfig, CommitPolicy, Pipeline};
 use tailpost_core::acks::Acks;
 use tailpost_core::delivery::DeliveryError;
 use tailpost_core::position::Position;
-use tailpost_core::receipt::{DeliveryReceipt, PrintedTable, RowFingerprint, RowTimes};
+use tailpost_core::receipt::{DeliveryReceipt, FingerprintedTable, RowFingerprint, RowTimes};
 use tailpost_core::report::finding::Finding;
 use tailpost_core::status::PipelineStatus;
 use tokio::sync::{mpsc, oneshot};
@@ -191,14 +191,14 @@ impl DeliveryNotes {
     pub fn confirm_filtered_row_for_one_sink(&self, receipt: &DeliveryReceipt) {
         if receipt.increment_confirmation_count() == self.signatures {
             self.lock_unwritten_notes()
-                .add(|note| note.add_filtered_row(&receipt.table, receipt.times, &receipt.print));
+                .add(|note| note.add_filtered_row(&receipt.table, receipt.times, &receipt.fingerprint));
         }
     }
 
     /// Notes a row that a replay has sent, or that the operator has given up.
-    pub fn mark_row_deletable(&self, table: &Arc<PrintedTable>, times: RowTimes, print: &RowFingerprint) {
+    pub fn mark_row_deletable(&self, table: &Arc<FingerprintedTable>, times: RowTimes, fingerprint: &RowFingerprint) {
         self.lock_unwritten_notes()
-            .add(|note| note.add_row(table, times, print));
+            .add(|note| note.add_row(table, times, fingerprint));
     }
 
     /// Waits a short time for the notes so far to be stored.

@@ -1,4 +1,4 @@
-//! A note: the prints of some delivered rows, and the form in which they are stored.
+//! A note: the fingerprints of some delivered rows, and the form in which they are stored.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -8,7 +8,7 @@ use base64::engine::general_purpose::STANDARD;
 use serde::{Deserialize, Serialize};
 use tailpost_config::{Pipeline, ProcessorConfig};
 use tailpost_core::receipt::{
-    DeliveryReceipt, PrintedTable, RowFingerprint, RowTimes, length_prefixed_parts, push_length_prefixed,
+    DeliveryReceipt, FingerprintedTable, RowFingerprint, RowTimes, length_prefixed_parts, push_length_prefixed,
 };
 
 const VERSION: u32 = 1;
@@ -45,31 +45,31 @@ impl NoteId {
 /// The rows of one table in a note.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NoteSection {
-    pub table: Arc<PrintedTable>,
+    pub table: Arc<FingerprintedTable>,
     pub times: RowTimes,
     /// The rows that were sent without a schema.
-    prints: Vec<u8>,
-    /// The other rows. Each print is followed by the row's schema stamps.
-    stamped_prints: Vec<u8>,
+    fingerprints: Vec<u8>,
+    /// The other rows. Each fingerprint is followed by the row's schema schema references.
+    fingerprints_with_schemas: Vec<u8>,
     /// The rows that a filter has dropped. They are not delivered, but they raise no alert.
-    filtered_prints: Vec<u8>,
+    filtered_fingerprints: Vec<u8>,
 }
 
 impl NoteSection {
-    fn fingerprints_with_schema_stamps(&self) -> impl Iterator<Item = (&[u8], &[u8])> {
-        let mut parts = length_prefixed_parts(&self.stamped_prints);
+    fn fingerprints_with_schema_refs(&self) -> impl Iterator<Item = (&[u8], &[u8])> {
+        let mut parts = length_prefixed_parts(&self.fingerprints_with_schemas);
         std::iter::from_fn(move || parts.next().zip(parts.next()))
     }
 
     pub fn filtered_fingerprints(&self) -> impl Iterator<Item = RowFingerprint> {
-        length_prefixed_parts(&self.filtered_prints).map(|bytes| RowFingerprint(bytes.into()))
+        length_prefixed_parts(&self.filtered_fingerprints).map(|bytes| RowFingerprint(bytes.into()))
     }
 
     /// The delivered rows.
     pub fn row_fingerprints(&self) -> impl Iterator<Item = RowFingerprint> {
-        let stamped = self.fingerprints_with_schema_stamps().map(|(print, _)| print);
-        length_prefixed_parts(&self.prints)
-            .chain(stamped)
+        let with_schemas = self.fingerprints_with_schema_refs().map(|(fingerprint, _)| fingerprint);
+        length_prefixed_parts(&self.fingerprints)
+            .chain(with_schemas)
             .map(|bytes| RowFingerprint(bytes.into()))
     }
 }
@@ -78,7 +78,7 @@ impl NoteSection {
 pub struct DeliveryNote {
     pub sections: Vec<NoteSection>,
     /// The index of each table's section.
-    places: HashMap<Arc<PrintedTable>, usize>,
+    places: HashMap<Arc<FingerprintedTable>, usize>,
     pub bytes: usize,
     /// The position whose commit delivers the rows; `None` if they are delivered.
     pub(super) awaits: Option<String>,
@@ -94,16 +94,17 @@ struct StoredNote {
 
 #[derive(Serialize, Deserialize)]
 struct StoredSection {
-    table: Arc<PrintedTable>,
+    table: Arc<FingerprintedTable>,
     times: RowTimes,
     /// Compressed with zstd, in Base64.
-    prints: String,
+    #[serde(rename = "prints")]
+    fingerprints: String,
     /// In the same form. An earlier version of tailpost ignores these rows, and so keeps them.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    stamped_prints: Option<String>,
+    #[serde(rename = "stamped_prints", default, skip_serializing_if = "Option::is_none")]
+    fingerprints_with_schemas: Option<String>,
     /// In the same form, and ignored by earlier versions too.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    filtered_prints: Option<String>,
+    #[serde(rename = "filtered_prints", default, skip_serializing_if = "Option::is_none")]
+    filtered_fingerprints: Option<String>,
     /// The filters that have dropped those rows.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     filters: Option<FilterChecksum>,
@@ -126,25 +127,31 @@ impl FilterChecksum {
 }
 
 impl DeliveryNote {
-    pub fn add_row(&mut self, table: &Arc<PrintedTable>, times: RowTimes, print: &RowFingerprint) {
-        self.bytes += print.0.len() + size_of::<u16>();
-        // A row whose print is too long gets no note, and stays.
-        let _ = push_length_prefixed(&mut self.ensure_table_section(table, times).prints, &print.0);
+    pub fn add_row(&mut self, table: &Arc<FingerprintedTable>, times: RowTimes, fingerprint: &RowFingerprint) {
+        self.bytes += fingerprint.0.len() + size_of::<u16>();
+        // A row whose fingerprint is too long gets no note, and stays.
+        let _ = push_length_prefixed(
+            &mut self.ensure_table_section(table, times).fingerprints,
+            &fingerprint.0,
+        );
     }
 
     pub(super) fn add_delivered_row(&mut self, receipt: &DeliveryReceipt) {
-        let stamps = receipt.lock_schema_stamps();
-        self.add_row_with_schema_stamps(&receipt.table, receipt.times, &receipt.print, &stamps.0);
+        let schema_refs = receipt.lock_schema_refs();
+        self.add_row_with_schema_refs(&receipt.table, receipt.times, &receipt.fingerprint, &schema_refs.0);
     }
 
-    pub fn add_filtered_row(&mut self, table: &Arc<PrintedTable>, times: RowTimes, print: &RowFingerprint) {
-        self.bytes += print.0.len() + size_of::<u16>();
-        let _ = push_length_prefixed(&mut self.ensure_table_section(table, times).filtered_prints, &print.0);
+    pub fn add_filtered_row(&mut self, table: &Arc<FingerprintedTable>, times: RowTimes, fingerprint: &RowFingerprint) {
+        self.bytes += fingerprint.0.len() + size_of::<u16>();
+        let _ = push_length_prefixed(
+            &mut self.ensure_table_section(table, times).filtered_fingerprints,
+            &fingerprint.0,
+        );
     }
 
     pub fn count_filtered_rows_as_delivered(&mut self) {
         for section in &mut self.sections {
-            section.prints.append(&mut section.filtered_prints);
+            section.fingerprints.append(&mut section.filtered_fingerprints);
         }
     }
 
@@ -159,67 +166,70 @@ impl DeliveryNote {
         self.sections.iter().map(count).sum()
     }
 
-    fn add_row_with_schema_stamps(
+    fn add_row_with_schema_refs(
         &mut self,
-        table: &Arc<PrintedTable>,
+        table: &Arc<FingerprintedTable>,
         times: RowTimes,
-        print: &RowFingerprint,
-        stamps: &[u8],
+        fingerprint: &RowFingerprint,
+        schema_refs: &[u8],
     ) {
-        if stamps.is_empty() {
-            return self.add_row(table, times, print);
+        if schema_refs.is_empty() {
+            return self.add_row(table, times, fingerprint);
         }
-        self.bytes += print.0.len() + stamps.len() + 2 * size_of::<u16>();
-        let rows = &mut self.ensure_table_section(table, times).stamped_prints;
+        self.bytes += fingerprint.0.len() + schema_refs.len() + 2 * size_of::<u16>();
+        let rows = &mut self.ensure_table_section(table, times).fingerprints_with_schemas;
         let length = rows.len();
-        if push_length_prefixed(rows, &print.0)
-            .and_then(|()| push_length_prefixed(rows, stamps))
+        if push_length_prefixed(rows, &fingerprint.0)
+            .and_then(|()| push_length_prefixed(rows, schema_refs))
             .is_none()
         {
             rows.truncate(length);
         }
     }
 
-    /// The stored schema stamps of all rows, without repeats.
-    pub fn distinct_schema_stamps(&self) -> HashSet<&[u8]> {
+    /// The stored schema schema references of all rows, without repeats.
+    pub fn distinct_schema_refs(&self) -> HashSet<&[u8]> {
         let rows = self
             .sections
             .iter()
-            .flat_map(NoteSection::fingerprints_with_schema_stamps);
-        rows.map(|(_, stamps)| stamps).collect()
+            .flat_map(NoteSection::fingerprints_with_schema_refs);
+        rows.map(|(_, schema_refs)| schema_refs).collect()
     }
 
-    pub fn without_rows_stamped_with(&self, unwanted: &HashSet<&[u8]>) -> Self {
+    pub fn without_rows_of_schemas(&self, unwanted: &HashSet<&[u8]>) -> Self {
         let mut note = Self::default();
         for section in &self.sections {
-            let unstamped = length_prefixed_parts(&section.prints).map(|print| (print, &[][..]));
-            let stamped = section
-                .fingerprints_with_schema_stamps()
-                .filter(|(_, stamps)| !unwanted.contains(stamps));
-            for (print, stamps) in unstamped.chain(stamped) {
-                note.add_row_with_schema_stamps(&section.table, section.times, &RowFingerprint(print.into()), stamps);
+            let unstamped = length_prefixed_parts(&section.fingerprints).map(|fingerprint| (fingerprint, &[][..]));
+            let with_schemas = section
+                .fingerprints_with_schema_refs()
+                .filter(|(_, schema_refs)| !unwanted.contains(schema_refs));
+            for (fingerprint, schema_refs) in unstamped.chain(with_schemas) {
+                note.add_row_with_schema_refs(
+                    &section.table,
+                    section.times,
+                    &RowFingerprint(fingerprint.into()),
+                    schema_refs,
+                );
             }
-            for print in section.filtered_fingerprints() {
-                note.add_filtered_row(&section.table, section.times, &print);
+            for fingerprint in section.filtered_fingerprints() {
+                note.add_filtered_row(&section.table, section.times, &fingerprint);
             }
         }
         note
     }
 
-    /// Gives each delivered row the schema stamps that it has in the note from which it was copied.
-    pub fn with_schema_stamps_from(&self, original: &Self) -> Self {
+    /// Gives each delivered row the schema schema references that it has in the note from which it was copied.
+    pub fn with_schema_refs_from(&self, original: &Self) -> Self {
         let mut note = Self::default();
         for section in &self.sections {
             let of_table = original
                 .sections
                 .iter()
                 .filter(|other| other.table.name == section.table.name);
-            let stamps: HashMap<_, _> = of_table
-                .flat_map(NoteSection::fingerprints_with_schema_stamps)
-                .collect();
-            for print in section.row_fingerprints() {
-                let stamps = stamps.get(&*print.0).copied().unwrap_or_default();
-                note.add_row_with_schema_stamps(&section.table, section.times, &print, stamps);
+            let schema_refs: HashMap<_, _> = of_table.flat_map(NoteSection::fingerprints_with_schema_refs).collect();
+            for fingerprint in section.row_fingerprints() {
+                let schema_refs = schema_refs.get(&*fingerprint.0).copied().unwrap_or_default();
+                note.add_row_with_schema_refs(&section.table, section.times, &fingerprint, schema_refs);
             }
         }
         note
@@ -233,15 +243,20 @@ impl DeliveryNote {
     }
 
     fn add_rows_of_section(&mut self, other: &NoteSection) {
-        self.bytes += other.prints.len() + other.stamped_prints.len() + other.filtered_prints.len();
+        self.bytes +=
+            other.fingerprints.len() + other.fingerprints_with_schemas.len() + other.filtered_fingerprints.len();
         let section = self.ensure_table_section(&other.table, other.times);
-        section.prints.extend_from_slice(&other.prints);
-        section.stamped_prints.extend_from_slice(&other.stamped_prints);
-        section.filtered_prints.extend_from_slice(&other.filtered_prints);
+        section.fingerprints.extend_from_slice(&other.fingerprints);
+        section
+            .fingerprints_with_schemas
+            .extend_from_slice(&other.fingerprints_with_schemas);
+        section
+            .filtered_fingerprints
+            .extend_from_slice(&other.filtered_fingerprints);
     }
 
     /// The table's section, widened to these times.
-    fn ensure_table_section(&mut self, table: &Arc<PrintedTable>, times: RowTimes) -> &mut NoteSection {
+    fn ensure_table_section(&mut self, table: &Arc<FingerprintedTable>, times: RowTimes) -> &mut NoteSection {
         let at = match self.sections.last() {
             Some(last) if Arc::ptr_eq(&last.table, table) => self.sections.len() - 1,
             _ => *self.places.entry(Arc::clone(table)).or_insert(self.sections.len()),
@@ -250,9 +265,9 @@ impl DeliveryNote {
             self.sections.push(NoteSection {
                 table: Arc::clone(table),
                 times,
-                prints: Vec::new(),
-                stamped_prints: Vec::new(),
-                filtered_prints: Vec::new(),
+                fingerprints: Vec::new(),
+                fingerprints_with_schemas: Vec::new(),
+                filtered_fingerprints: Vec::new(),
             });
             self.bytes += SECTION_BYTES;
         }
@@ -276,10 +291,12 @@ impl DeliveryNote {
         let sections = self.sections.iter().map(|section| StoredSection {
             table: Arc::clone(&section.table),
             times: section.times,
-            prints: compress(&section.prints),
-            stamped_prints: (!section.stamped_prints.is_empty()).then(|| compress(&section.stamped_prints)),
-            filtered_prints: (!section.filtered_prints.is_empty()).then(|| compress(&section.filtered_prints)),
-            filters: (!section.filtered_prints.is_empty()).then_some(filters),
+            fingerprints: compress(&section.fingerprints),
+            fingerprints_with_schemas: (!section.fingerprints_with_schemas.is_empty())
+                .then(|| compress(&section.fingerprints_with_schemas)),
+            filtered_fingerprints: (!section.filtered_fingerprints.is_empty())
+                .then(|| compress(&section.filtered_fingerprints)),
+            filters: (!section.filtered_fingerprints.is_empty()).then_some(filters),
         });
         let stored = StoredNote {
             version: VERSION,
@@ -309,9 +326,13 @@ impl DeliveryNote {
             note.add_rows_of_section(&NoteSection {
                 table: section.table,
                 times: section.times,
-                prints: decompress(Some(section.prints))?,
-                stamped_prints: decompress(section.stamped_prints)?,
-                filtered_prints: decompress(section.filtered_prints.filter(|_| section.filters == Some(filters)))?,
+                fingerprints: decompress(Some(section.fingerprints))?,
+                fingerprints_with_schemas: decompress(section.fingerprints_with_schemas)?,
+                filtered_fingerprints: decompress(
+                    section
+                        .filtered_fingerprints
+                        .filter(|_| section.filters == Some(filters)),
+                )?,
             });
         }
         Some(note)
@@ -337,20 +358,20 @@ mod tests {
     fn note_of(rows: &[(bool, Vec<u8>, i64)]) -> DeliveryNote {
         let mut note = DeliveryNote::default();
         for (table, key, time) in rows {
-            let table = Arc::new(PrintedTable {
+            let table = Arc::new(FingerprintedTable {
                 name: table.to_string(),
                 key: vec!["id".to_owned()],
                 content: Vec::new(),
             });
-            let print = RowFingerprint::new(&[CellValue::Bytes(key.clone().into())], &[0], &[0]).unwrap();
-            assert_eq!(print.key_cells().collect::<Vec<_>>(), [key]);
-            note.add_row_with_schema_stamps(
+            let fingerprint = RowFingerprint::new(&[CellValue::Bytes(key.clone().into())], &[0], &[0]).unwrap();
+            assert_eq!(fingerprint.key_cells().collect::<Vec<_>>(), [key]);
+            note.add_row_with_schema_refs(
                 &table,
                 RowTimes {
                     earliest_us: *time,
                     committed_us: *time,
                 },
-                &print,
+                &fingerprint,
                 &b"ab"[..key.len() % 3],
             );
         }
@@ -359,12 +380,12 @@ mod tests {
 
     proptest! {
         #[test]
-        fn rows_that_move_to_a_new_note_keep_their_schema_stamps(rows in any::<Vec<(bool, Vec<u8>, i64)>>()) {
+        fn rows_that_move_to_a_new_note_keep_their_schema_refs(rows in any::<Vec<(bool, Vec<u8>, i64)>>()) {
             let (original, mut copy) = (note_of(&rows), DeliveryNote::default());
             for section in &original.sections {
-                section.row_fingerprints().for_each(|print| copy.add_row(&section.table, section.times, &print));
+                section.row_fingerprints().for_each(|fingerprint| copy.add_row(&section.table, section.times, &fingerprint));
             }
-            prop_assert_eq!(copy.with_schema_stamps_from(&original).sections, original.sections);
+            prop_assert_eq!(copy.with_schema_refs_from(&original).sections, original.sections);
         }
 
         #[test]

@@ -1,6 +1,6 @@
 //! A pipeline's state on a server that every machine can reach: a database table, Redis or NATS.
 //!
-//! The state is one checkpoint and some shelves of numbered documents. The checkpoint has an owner. An instance becomes
+//! The state is one checkpoint and some collections of numbered documents. The checkpoint has an owner. An instance becomes
 //! the owner when it reads the checkpoint, and only the owner can save, so an older instance cannot overwrite it.
 
 mod mysql;
@@ -42,7 +42,7 @@ pub(crate) enum DocumentCollection {
 }
 
 impl DocumentCollection {
-    /// The shelf's name in the store.
+    /// The collection's name in the store.
     fn name(self) -> &'static str {
         match self {
             Self::DeadLetters => "dead_letter",
@@ -107,8 +107,8 @@ trait SharedStoreBackend {
     async fn list_document_ids(&mut self, collection: DocumentCollection) -> Result<Vec<i64>, DeliveryError>;
     async fn remove_documents(&mut self, collection: DocumentCollection, ids: &[i64]) -> Result<(), DeliveryError>;
 
-    /// The room that the shelf's server has left, in bytes; `None` if it tells no limit.
-    async fn free_bytes(&mut self, _shelf: DocumentCollection) -> Result<Option<u64>, DeliveryError> {
+    /// The room that the collection's server has left, in bytes; `None` if it tells no limit.
+    async fn free_bytes(&mut self, _collection: DocumentCollection) -> Result<Option<u64>, DeliveryError> {
         Ok(None)
     }
 }

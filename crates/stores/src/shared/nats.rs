@@ -1,4 +1,4 @@
-//! The shared state in JetStream. The checkpoint is in a key-value bucket. The shelves are in an object store of the
+//! The shared state in JetStream. The checkpoint is in a key-value bucket. The collections are in an object store of the
 //! same name, because a dead letter can be larger than a message.
 
 use std::fmt::Display;
@@ -25,7 +25,7 @@ const TRIES: u32 = 5;
 const CHUNK_BYTES: usize = 128 << 10;
 /// The most that a new bucket reserves, in an account that demands a size limit.
 const CHECKPOINT_BYTES: i64 = 16 << 20;
-const SHELF_BYTES: i64 = 1 << 30;
+const COLLECTION_BYTES: i64 = 1 << 30;
 
 #[derive(Debug)]
 pub(super) struct NatsStoreBackend {
@@ -86,7 +86,7 @@ impl NatsStoreBackend {
     }
 
     /// The size limit for a new bucket: none, unless the account demands one. It takes at most a quarter of the free room.
-    async fn query_bucket_size_limit(&self, most: i64) -> i64 {
+    async fn query_bucket_size_limit(&self, max: i64) -> i64 {
         let Ok(account) = self.jetstream.query_account().await else {
             return 0;
         };
@@ -102,7 +102,7 @@ impl NatsStoreBackend {
             .flatten()
             .filter(|bound| *bound > 0);
         if limits.max_bytes_required {
-            bounds.fold(most, i64::min)
+            bounds.fold(max, i64::min)
         } else {
             0
         }
@@ -152,7 +152,7 @@ impl NatsStoreBackend {
             bucket: self.bucket.name.clone(),
             num_replicas: self.bucket.replicas,
             max_bytes: if creates {
-                self.query_bucket_size_limit(SHELF_BYTES).await
+                self.query_bucket_size_limit(COLLECTION_BYTES).await
             } else {
                 0
             },

@@ -1,4 +1,4 @@
-//! The shared state in Redis: one hash for the checkpoint, and one for each shelf.
+//! The shared state in Redis: one hash for the checkpoint, and one for each collection.
 
 use redis::{Pipeline, Value};
 use tailpost_clients::redis::{RedisConnection, RedisNodes, reply_text};

@@ -15,9 +15,9 @@ use tailpost_core::row::NameCase;
 use tailpost_factories::sources;
 use tailpost_readers::comparison::MAX_TOPICS;
 use tailpost_readers::comparison::dead_letters::DeadLetterIndex;
-use tailpost_readers::comparison::fate::EventFate;
+use tailpost_readers::comparison::outcome::EventOutcome;
 use tailpost_readers::comparison::past::PastEventsComparison;
-use tailpost_readers::comparison::tally::FateTally;
+use tailpost_readers::comparison::tally::OutcomeTally;
 use tailpost_readers::past_events::{PastEventSelection, ReplayOrigin};
 use tailpost_readers::scan::{EventScan, ScanOutcome};
 use tailpost_source::TimeRange;
@@ -52,7 +52,7 @@ pub(super) async fn verify_past_time_range(
     let is_from_rows = place == Some(ReplayFrom::Rows);
     let letters = DeadLetterIndex::read(&file.pipeline, pipeline.sink.id(), arguments.pipeline.state_dir()).await;
     let letters = letters.map_err(Box::new)?;
-    let tally = FateTally::new(arguments.limit, arguments.show_values);
+    let tally = OutcomeTally::new(arguments.limit, arguments.show_values);
     let mut comparison = PastEventsComparison::connect(tally, pipeline, letters, is_from_rows, start_progress)
         .await
         .map_err(VerifyError::TemporaryFile)?;
@@ -88,35 +88,32 @@ pub(super) async fn verify_past_time_range(
     printed?;
     // Many applications delete a row in the transaction that inserts it. Then only the log shows a halted pipeline.
     if is_from_rows
-        && tally.counts[&EventFate::Waiting] == 0
+        && tally.counts[&EventOutcome::Waiting] == 0
         && let count @ 1.. = Box::pin(EventScan::count_waiting_events(pipeline, events)).await?
     {
-        tally.counts.insert(EventFate::Waiting, count);
+        tally.counts.insert(EventOutcome::Waiting, count);
         facts.has_waiting_events_without_rows = true;
     }
     let proof = add_facts_about_events(facts, &tally).judge();
     let mut notes = Vec::from_iter(proof.notes.iter().map(Limit::to_string).chain(letters));
-    proof
-        .doubts
-        .iter()
-        .for_each(|doubt| gaps.add_failure(doubt.to_string()));
+    proof.risks.iter().for_each(|risk| gaps.add_failure(risk.to_string()));
     let coverage = gaps.into_report();
     if arguments.json {
         notes.extend(coverage.notes);
     }
-    let mut doubts = [coverage.failures, capture_faults].concat();
-    doubts.extend(super::describe_unverified_sinks(pipeline));
+    let mut risks = [coverage.failures, capture_faults].concat();
+    risks.extend(super::describe_unverified_sinks(pipeline));
     let report = PastEventsReport {
-        verdict: choose_verdict(&tally.counts, !doubts.is_empty(), pipeline.sink.is_exactly_once()),
+        verdict: choose_verdict(&tally.counts, !risks.is_empty(), pipeline.sink.is_exactly_once()),
         since: format!("{:.3}", times.since.unwrap_or_default()),
         until: format!("{:.3}", times.until),
         events: tally.list_events(&mut labels).map_err(VerifyError::TemporaryFile)?,
-        waiting_behind: match tally.counts[&EventFate::Waiting] {
+        waiting_behind: match tally.counts[&EventOutcome::Waiting] {
             0 => None,
             _ => describe_first_unpublished_event(pipeline, checkpoint).await,
         },
         counts: tally.counts,
-        doubts,
+        risks,
         notes,
         replay: (!missing.is_empty()).then(|| replay_command_for_missing(arguments, times, missing)),
     };
@@ -225,12 +222,12 @@ async fn gather_facts_about_source(
     Ok(facts)
 }
 
-fn add_facts_about_events(facts: RunFacts, tally: &FateTally) -> RunFacts {
-    let has = |fate| tally.counts[&fate] > 0;
+fn add_facts_about_events(facts: RunFacts, tally: &OutcomeTally) -> RunFacts {
+    let has = |outcome| tally.counts[&outcome] > 0;
     RunFacts {
         has_events: tally.counts.values().any(|count| *count > 0),
-        has_skipped_events: has(EventFate::Skipped),
-        has_missing_or_different_events: has(EventFate::Missing) || has(EventFate::Different),
+        has_skipped_events: has(EventOutcome::Skipped),
+        has_missing_or_different_events: has(EventOutcome::Missing) || has(EventOutcome::Different),
         with_earlier_encoding: tally.with_earlier_encoding,
         unsafe_to_replay: tally.unsafe_to_replay,
         ..facts

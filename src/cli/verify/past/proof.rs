@@ -70,7 +70,7 @@ pub(super) enum Limit {
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Proof {
     /// With any of these, the verdict is at best "cannot know".
-    pub(super) doubts: Vec<Limit>,
+    pub(super) risks: Vec<Limit>,
     pub(super) notes: Vec<Limit>,
 }
 
@@ -88,19 +88,19 @@ impl RunFacts {
                 .then_some(Limit::SkippedRows { is_accepted })
         };
 
-        let mut doubts = Vec::new();
-        doubts.extend(self.has_empty_id_list.then_some(Limit::EmptyIdList));
-        doubts.extend(self.read_from.is_none().then_some(Limit::NoPastLog));
+        let mut risks = Vec::new();
+        risks.extend(self.has_empty_id_list.then_some(Limit::EmptyIdList));
+        risks.extend(self.read_from.is_none().then_some(Limit::NoPastLog));
         let skipped = self.skipped_outboxes.iter().filter(|(_, until)| is_in_range(until));
-        doubts.extend(skipped.map(|(table, until)| Limit::SkippedOutbox(table.clone(), *until)));
-        doubts.extend(self.former_outboxes.iter().cloned().map(Limit::FormerOutbox));
-        doubts.extend(self.deselected.clone().map(Limit::Deselected));
+        risks.extend(skipped.map(|(table, until)| Limit::SkippedOutbox(table.clone(), *until)));
+        risks.extend(self.former_outboxes.iter().cloned().map(Limit::FormerOutbox));
+        risks.extend(self.deselected.clone().map(Limit::Deselected));
         let changed = self
             .capture_changed
             .filter(|time| self.relies_on_capture() && is_in_range(time));
-        doubts.extend(changed.map(Limit::CaptureChanged));
-        doubts.extend(skipped_rows(false));
-        doubts.extend((self.has_conditions && !self.has_events).then_some(Limit::NothingMatches));
+        risks.extend(changed.map(Limit::CaptureChanged));
+        risks.extend(skipped_rows(false));
+        risks.extend((self.has_conditions && !self.has_events).then_some(Limit::NothingMatches));
 
         let begins_early = !self.wants_events_before_start && self.since.is_some_and(|since| since < self.first_start);
         let may_show_other_file = self.has_missing_or_different_events || self.has_skipped_events;
@@ -124,7 +124,7 @@ impl RunFacts {
             (self.unsafe_to_replay > 0).then_some(Limit::UnsafeToReplay(self.unsafe_to_replay)),
         ];
         Proof {
-            doubts,
+            risks,
             notes: Vec::from_iter(notes.into_iter().flatten()),
         }
     }
@@ -242,7 +242,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_can_hide_a_missing_event_of_the_range_is_a_doubt() {
+    fn only_what_can_hide_a_missing_event_of_the_range_is_a_risk() {
         const ROWS: Option<ReplayFrom> = Some(ReplayFrom::Rows);
         let cases: [(Edit, Option<Limit>); 16] = [
             (|_| {}, None),
@@ -281,7 +281,7 @@ mod tests {
             ),
         ];
         for (number, (edit, expected)) in cases.into_iter().enumerate() {
-            assert_eq!(judge_after(edit).doubts, Vec::from_iter(expected), "case {number}");
+            assert_eq!(judge_after(edit).risks, Vec::from_iter(expected), "case {number}");
         }
     }
 
@@ -324,7 +324,7 @@ mod tests {
         for (number, (edit, expected)) in cases.into_iter().enumerate() {
             let proof = judge_after(edit);
             assert_eq!(
-                (&proof.doubts[..], &proof.notes[..]),
+                (&proof.risks[..], &proof.notes[..]),
                 (&[][..], expected),
                 "case {number}"
             );

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::Serialize;
 use tailpost_core::report::plural::count_of;
-use tailpost_readers::comparison::fate::EventFate;
+use tailpost_readers::comparison::outcome::EventOutcome;
 use tailpost_readers::comparison::tally::ListedEvent;
 
 use crate::cli::verify::VerifyVerdict;
@@ -14,12 +14,13 @@ pub(super) struct PastEventsReport {
     pub(super) verdict: VerifyVerdict,
     pub(super) since: String,
     pub(super) until: String,
-    pub(super) counts: BTreeMap<EventFate, u64>,
+    pub(super) counts: BTreeMap<EventOutcome, u64>,
     pub(super) events: Vec<ListedEvent>,
     /// Describes the first event after the checkpoint, if events wait.
     pub(super) waiting_behind: Option<String>,
     /// The reasons why the database may have had more events.
-    pub(super) doubts: Vec<String>,
+    #[serde(rename = "doubts")]
+    pub(super) risks: Vec<String>,
     pub(super) notes: Vec<String>,
     /// The shell command that sends the missing events.
     pub(super) replay: Option<String>,
@@ -27,15 +28,15 @@ pub(super) struct PastEventsReport {
 
 /// At-least-once delivery allows a doubled event.
 pub(super) fn choose_verdict(
-    counts: &BTreeMap<EventFate, u64>,
-    has_doubts: bool,
+    counts: &BTreeMap<EventOutcome, u64>,
+    has_risks: bool,
     is_exactly_once: bool,
 ) -> VerifyVerdict {
-    use EventFate::*;
-    let has = |fate| counts[&fate] > 0;
+    use EventOutcome::*;
+    let has = |outcome| counts[&outcome] > 0;
     if has(Missing) || has(Different) || has(OutOfOrder) || has(Doubled) && is_exactly_once {
         VerifyVerdict::Faulty
-    } else if has(CannotKnow) || has_doubts {
+    } else if has(CannotKnow) || has_risks {
         VerifyVerdict::CannotKnow
     } else if has(Waiting) || has(DeadLetter) {
         VerifyVerdict::Pending
@@ -63,7 +64,7 @@ impl PastEventsReport {
                 "{}  {:id_width$}  {:12}  {details}",
                 event.time,
                 event.id,
-                event.fate.name()
+                event.outcome.name()
             ));
             lines.extend(event.expected.iter().map(|record| format!("  expected: {record}")));
             lines.extend(event.found.iter().map(|record| format!("  found:    {record}")));
@@ -90,10 +91,10 @@ impl PastEventsReport {
         let shown = self
             .counts
             .iter()
-            .filter(|(fate, count)| **count > 0 || matches!(fate, EventFate::Found | EventFate::Missing));
-        lines.extend(shown.map(|(fate, count)| format!("{count:>9} {}", fate.name())));
+            .filter(|(outcome, count)| **count > 0 || matches!(outcome, EventOutcome::Found | EventOutcome::Missing));
+        lines.extend(shown.map(|(outcome, count)| format!("{count:>9} {}", outcome.name())));
         lines.extend(self.waiting_behind.iter().map(|text| format!("waiting: {text}")));
-        lines.extend(self.doubts.iter().map(|text| format!("cannot know: {text}")));
+        lines.extend(self.risks.iter().map(|text| format!("cannot know: {text}")));
         lines.extend(self.notes.iter().map(|text| format!("note: {text}")));
         lines
     }

@@ -96,11 +96,11 @@ pub(super) async fn compare_live_with_other_relay(
     let mut scan = EventScan::open_new_events(pipeline).await?;
     let mut ended = rehearsal.compare_live_events(&mut scan, &stop).await;
     let never_started = (!scan.has_started()).then(|| NEVER_STARTED.to_owned());
-    let doubts = scan
+    let risks = scan
         .reasons_events_may_be_missing()
         .into_iter()
         .chain(super::describe_unverified_sinks(pipeline));
-    rehearsal.pairing.report.doubts.extend(doubts);
+    rehearsal.pairing.report.risks.extend(risks);
     scan.close().await;
     while ended.is_ok() && rehearsal.pairing.is_waiting_for_records() {
         tokio::time::sleep(READ_INTERVAL).await;
@@ -194,7 +194,7 @@ impl LiveComparison<'_> {
             .await;
         let count = self.pairing.report.counts.events;
         self.bar
-            .update(count, self.options.events.map(|most| count as f64 / most as f64));
+            .update(count, self.options.events.map(|max| count as f64 / max as f64));
         Ok(())
     }
 }

@@ -36,13 +36,13 @@ pub(super) fn print_report(
     } = report.counts;
     let not_compared = events - same - different - skipped;
     report.counts.not_compared = not_compared;
-    let doubt = failure.or_else(|| match (not_compared, same + different) {
+    let risk = failure.or_else(|| match (not_compared, same + different) {
         (0, 0) => Some("no event was compared: let the application write some".to_owned()),
         (0, _) => None,
         _ => Some("more records waited for their partner than fit into memory: repeat this under less load".to_owned()),
     });
-    report.doubts.extend(doubt);
-    let verdict = match (report.differences.is_empty(), report.doubts.first()) {
+    report.risks.extend(risk);
+    let verdict = match (report.differences.is_empty(), report.risks.first()) {
         (false, _) => VerifyVerdict::Faulty,
         (true, Some(_)) => VerifyVerdict::CannotKnow,
         (true, None) => VerifyVerdict::Complete,
@@ -55,7 +55,7 @@ pub(super) fn print_report(
                 .map(|(kind, occurrences)| ListedDifference { kind, occurrences }),
         );
         print_json(
-            &json!({"verdict": verdict, "counts": report.counts, "differences": differences, "doubts": report.doubts}),
+            &json!({"verdict": verdict, "counts": report.counts, "differences": differences, "doubts": report.risks}),
         )?;
         return Ok(verdict);
     }
@@ -86,6 +86,6 @@ pub(super) fn print_report(
             have = agree(count, "has", "have")
         ));
     }
-    lines.extend(report.doubts.iter().map(|text| format!("cannot know: {text}")));
+    lines.extend(report.risks.iter().map(|text| format!("cannot know: {text}")));
     print_lines(&lines).map(|()| verdict)
 }

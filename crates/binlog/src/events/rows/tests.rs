@@ -158,6 +158,6 @@ fn rows_that_inflate_beyond_the_limit_fail_with_their_table_id_and_size() {
         (RowsKind::Write, 0x65_4321, true)
     );
 
-    let most = vec![7; MAX_EVENT_BYTES - 2];
-    assert!(write_compressed(b"\x01\x01", &compressed(most.len(), &zlib(&most))).is_ok());
+    let max = vec![7; MAX_EVENT_BYTES - 2];
+    assert!(write_compressed(b"\x01\x01", &compressed(max.len(), &zlib(&max))).is_ok());
 }

@@ -30,7 +30,7 @@ pub struct TableDecodePlan {
     /// The allowed strings of each ENUM and SET column, in UTF-8.
     choices: Vec<Vec<Bytes>>,
     /// Set if the names of some columns are not known.
-    pub flaw: Option<UnreadableReason>,
+    pub unreadable_reason: Option<UnreadableReason>,
     /// The index of the `row_end` column, if the table uses MariaDB's system versioning.
     row_end: Option<usize>,
     /// The indexes of the columns that could belong to such a period.
@@ -296,7 +296,7 @@ impl DecodePlanBuilder<'_> {
             table: Arc::new(table),
             cells,
             choices: self.choices,
-            flaw: None,
+            unreadable_reason: None,
             row_end,
             timestamps: self.map.possible_versioning_column_indexes().collect(),
         }

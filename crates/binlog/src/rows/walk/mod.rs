@@ -155,14 +155,14 @@ impl<'p> RowIterator<'p> {
     /// Returns the problems of the cells that could not be decoded since the last call.
     pub fn take_cell_errors(&mut self) -> Vec<UnreadableReason> {
         let bad_cells = self.printer.bad_cells.as_mut().map(mem::take).unwrap_or_default();
-        let flaws = bad_cells.into_iter().map(|(index, error)| {
+        let reasons = bad_cells.into_iter().map(|(index, error)| {
             let column = self.walk.column_name(index);
             UnreadableReason {
                 reason: format!("column `{column}` cannot be read: {}", error_chain(&error)),
                 columns: Some(vec![column]),
             }
         });
-        flaws.collect()
+        reasons.collect()
     }
 
     /// Skips up to `count` rows, and returns the number skipped. That is less than `count` if the event ends first.

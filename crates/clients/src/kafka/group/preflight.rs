@@ -47,7 +47,7 @@ fn check_topics_and_group_access(
         &admin,
         place,
         &files.keys().cloned().collect(),
-        TopicCreationMode::Trial,
+        TopicCreationMode::ValidateOnly,
     )?;
     let description = fetch_group_description(&admin, place)?;
     check_group_join_permission(place)?;

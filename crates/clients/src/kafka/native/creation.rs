@@ -16,7 +16,7 @@ use crate::kafka::metadata::REQUEST_TIMEOUT;
 pub enum TopicCreationMode {
     Real,
     /// The broker only says whether it would create the topic.
-    Trial,
+    ValidateOnly,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -188,7 +188,7 @@ fn create_admin_options(
     let values = [
         multiplied_request_timeout_ms(1),
         multiplied_request_timeout_ms(2),
-        c_int::from(creation == TopicCreationMode::Trial),
+        c_int::from(creation == TopicCreationMode::ValidateOnly),
     ];
     for (set, value) in setters.into_iter().zip(values) {
         let mut reason: [c_char; 256] = [0; 256];

@@ -86,9 +86,9 @@ fn define_dsn_key<D: 'static>(
     scheme: &str,
     parse: fn(&str) -> Result<D, Vec<DsnError>>,
 ) -> ConfigKey<D> {
-    let stand_in = DummyValuePattern(format!("{scheme}://user@unset#.invalid/unset"));
+    let dummy_value = DummyValuePattern(format!("{scheme}://user@unset#.invalid/unset"));
     let dsn = secret(expected)
-        .with_dummy_value(&stand_in.0)
+        .with_dummy_value(&dummy_value.0)
         .and_then(move |reader, field, text| {
             let text = reader.facts.dsn_credentials.complete(&field.path, text);
             let parsed = parse(&text).or_else(|errors| {
@@ -99,7 +99,7 @@ fn define_dsn_key<D: 'static>(
                 errors
                     .iter()
                     .for_each(|error| reader.add_warning(field, format!("not checked: {error}")));
-                parse(&stand_in.dummy_text_for(&text))
+                parse(&dummy_value.dummy_text_for(&text))
             });
             parsed.map_err(|errors| {
                 let mut reported = None;

@@ -55,7 +55,7 @@ fn the_reader_and_the_json_schema_agree_on_the_bounds_of_whole_numbers_and_sizes
             .into_iter()
             .filter(|entry| entry.is_there && entry.mapping.is_some())
         {
-            let (least, most) = match &entry.key.takes {
+            let (min, max) = match &entry.key.takes {
                 ValueDescription::Integer(range) => (*range.start(), *range.end()),
                 ValueDescription::Size(range) => (*range.start() as i64, *range.end() as i64),
                 _ => continue,
@@ -63,7 +63,7 @@ fn the_reader_and_the_json_schema_agree_on_the_bounds_of_whole_numbers_and_sizes
             if !tested.insert(entry.at.typed.clone()) {
                 continue;
             }
-            for (number, is_inside) in [(least - 1, false), (least, true), (most, true), (most + 1, false)] {
+            for (number, is_inside) in [(min - 1, false), (min, true), (max, true), (max + 1, false)] {
                 let mut document = sample.clone();
                 mapping_of(&mut document, &entry).insert(entry.key.name.to_owned(), json!(number));
                 // A rule across keys may refuse a number inside the bounds, but with another message.

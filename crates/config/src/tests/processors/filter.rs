@@ -91,12 +91,9 @@ fn every_key_of_a_filter_is_read() {
             r"name ~ \A(?:a$|b)\z",
         ]
     );
-    let least = filter(&ours("ops: [delete]"));
-    assert_eq!(
-        (least.id.as_str(), least.outboxes, least.tables.len()),
-        ("filter", false, 0)
-    );
-    assert!(least.conditions.is_empty());
+    let min = filter(&ours("ops: [delete]"));
+    assert_eq!((min.id.as_str(), min.outboxes, min.tables.len()), ("filter", false, 0));
+    assert!(min.conditions.is_empty());
 }
 
 #[test]
@@ -250,8 +247,8 @@ fn a_filter_in_deltaforge_syntax_is_read_into_operations_tables_and_conditions()
             "after/f ~ ^ab",
         ]
     );
-    let least = filter(&theirs("ops: []"));
-    assert_eq!((least.operations, least.demand), (None, MatchMode::All));
+    let min = filter(&theirs("ops: []"));
+    assert_eq!((min.operations, min.demand), (None, MatchMode::All));
     assert_eq!(filter(&theirs("ops: [read]")).operations.as_deref(), Some(&[][..]));
 }
 

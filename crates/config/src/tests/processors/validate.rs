@@ -76,8 +76,8 @@ fn every_key_of_a_validate_processor_is_read() {
     );
     assert_eq!(found.require_fields, [path("idempotency_key"), path("meta.care_label")]);
 
-    let least = loaded(&file(SCHEMAS));
-    let found = validate(&least);
+    let min = loaded(&file(SCHEMAS));
+    let found = validate(&min);
     assert_eq!(
         (found.id.as_str(), &found.event_type, &found.payload),
         ("validate", &path("event_type"), &path("payload"))
@@ -102,7 +102,7 @@ fn every_key_of_a_sequence_rule_is_read() {
         max_aggregates: 5,
     };
     assert_eq!(validate(&all).sequence, Some(expected));
-    let least = loaded(&file("sequence: {field: no}"));
+    let min = loaded(&file("sequence: {field: no}"));
     let expected = SequenceConfig {
         field: path("no"),
         per: vec![path("aggregate_id")],
@@ -111,7 +111,7 @@ fn every_key_of_a_sequence_rule_is_read() {
         on_backwards: BrokenRuleAction::Warn,
         max_aggregates: 100_000,
     };
-    assert_eq!(validate(&least).sequence, Some(expected));
+    assert_eq!(validate(&min).sequence, Some(expected));
 }
 
 #[test]
@@ -129,8 +129,8 @@ fn every_key_of_a_schema_registry_is_read() {
     assert!(registry.auth.is_some() && registry.tls.root_cert.is_some());
     assert_eq!(schemas.default_version, "3");
 
-    let least = loaded(&file("schemas: {registry: {url: 'http://registry:8081'}}"));
-    let schemas = validate(&least).schemas.as_ref().unwrap();
+    let min = loaded(&file("schemas: {registry: {url: 'http://registry:8081'}}"));
+    let schemas = validate(&min).schemas.as_ref().unwrap();
     let SchemaStorage::Registry(RegistrySubjects { registry, subject }) = &schemas.place else {
         panic!("a registry")
     };

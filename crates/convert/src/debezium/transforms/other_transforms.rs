@@ -42,7 +42,7 @@ pub(in crate::debezium) fn report_predicate_and_unknown_options(
 pub(in crate::debezium) fn report_unconverted_transform(conversion: &mut ConversionState, transform: Transform) {
     let class = transform.class.as_str();
     let remedy = KNOWN.iter().find(|(end, _)| class.ends_with(end));
-    let (fate, text) = match remedy {
+    let (outcome, text) = match remedy {
         Some((_, remedy)) => (OptionOutcome::NotPossible, format!("{class}: {remedy}")),
         None if class.ends_with("ExtractNewRecordState") => {
             if conversion.has_ordinary {
@@ -64,28 +64,28 @@ pub(in crate::debezium) fn report_unconverted_transform(conversion: &mut Convers
             ),
         ),
     };
-    report_outcome_for_transform(conversion, transform, fate, text);
+    report_outcome_for_transform(conversion, transform, outcome, text);
 }
 
 /// Gives a transform and all its options the same outcome.
 pub(in crate::debezium) fn report_outcome_for_transform(
     conversion: &mut ConversionState,
     mut transform: Transform,
-    fate: OptionOutcome,
+    outcome: OptionOutcome,
     text: String,
 ) {
-    conversion.report.add(fate, &transform.option, text);
+    conversion.report.add(outcome, &transform.option, text);
     if let Some(predicate) = &transform.predicate {
         let text = format!(
             "this predicate only limits which records the transform changes: see {}",
             transform.option
         );
-        conversion.report.add(fate, &predicate.option, text);
+        conversion.report.add(outcome, &predicate.option, text);
     }
     for (_, given) in transform.settings.take_rest() {
         conversion
             .report
-            .add(fate, given.option, format!("see {}", transform.option));
+            .add(outcome, given.option, format!("see {}", transform.option));
     }
 }
 

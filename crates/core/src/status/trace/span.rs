@@ -171,7 +171,7 @@ impl Span {
             parent,
             batch,
             destination: Arc::clone(&record.topic),
-            event_id: record.about.as_ref().map(|about| about.event_id.clone()),
+            event_id: record.metadata.as_ref().map(|metadata| metadata.event_id.clone()),
             bytes: record.value.as_ref().map_or(0, bytes::Bytes::len),
             waited: time_since_commit(commit_time_us, SystemTime::now()),
         };
@@ -218,7 +218,7 @@ mod tests {
             value: None,
             headers: headers.collect(),
             timestamp_ms: 0,
-            about: None,
+            metadata: None,
             encoded_from: None,
         }
     }

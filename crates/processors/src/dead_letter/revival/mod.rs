@@ -41,7 +41,7 @@ pub enum RestoreError {
     UnknownMasking { rule: String },
 }
 
-/// `is_masked` is the operator's word on a dead letter without a context: whether it has been through the file's masks.
+/// `is_masked` is the operator's flag on a dead letter without a context: whether it has been through the file's masks.
 pub fn restore_for_replay(
     stored: &StoredEvent<'_>,
     pipeline: &Pipeline,
@@ -138,7 +138,7 @@ fn header_text<'a>(stored: &'a StoredEvent<'_>, name: &str) -> Option<&'a str> {
     Some(text)
 }
 
-/// The rules that a dead letter without a context counts as having been through. Without the operator's word none does, provided
+/// The rules that a dead letter without a context counts as having been through. Without the operator's flag none does, provided
 /// that a second application would do no harm.
 fn guess_applied_mask_rules(
     processors: &[ProcessorConfig],

@@ -40,11 +40,11 @@ pub async fn select_newest_rows(pipeline: &Pipeline, condition: Option<&str>) ->
     .await
 }
 
-async fn select_rows(pipeline: &Pipeline, condition: Option<&str>, most: usize) -> Option<SampledRows> {
+async fn select_rows(pipeline: &Pipeline, condition: Option<&str>, max: usize) -> Option<SampledRows> {
     let mut sampler = sources::open_row_sampler(&pipeline.source).await.ok()?;
     let sample = sampler
         .sample_next_table(WantedRows {
-            most,
+            max,
             max_bytes: MAX_ROW_BYTES,
             condition,
         })

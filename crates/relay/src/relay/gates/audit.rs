@@ -13,7 +13,7 @@ use tailpost_core::record::{EventMetadata, Record};
 use tailpost_core::status::trace::span::{ParentSpan, SpanContext};
 use tailpost_stores::audit::{AuditEntry, AuditOutcome, AuditSender};
 
-use crate::relay::news::{RefusedRecord, RelayUpdate, SentRecord, SkippedEvent};
+use crate::relay::update::{RefusedRecord, RelayUpdate, SentRecord, SkippedEvent};
 
 /// The watermark stops once this many entries are waiting to be written. The in-flight limits then bound the memory
 /// use.
@@ -101,7 +101,7 @@ impl AuditGate {
             attempts,
             last_error,
             context: self.span_context(record),
-            ..self.build_entry(at, record.about.as_deref(), sent.commit_time_us, outcome)
+            ..self.build_entry(at, record.metadata.as_deref(), sent.commit_time_us, outcome)
         };
         self.drafts.push_back(DraftAuditEntry {
             seq: sent.seq.0,
@@ -127,7 +127,7 @@ impl AuditGate {
             attempts: skipped.attempts,
             last_error: Some(skipped.error.to_string()),
             context: skipped.record.and_then(|record| self.span_context(record)),
-            ..self.build_entry(skipped.at, skipped.about, skipped.commit_time_us, outcome)
+            ..self.build_entry(skipped.at, skipped.metadata, skipped.commit_time_us, outcome)
         };
         self.drafts.push_back(DraftAuditEntry {
             seq: skipped.next.0,
@@ -140,12 +140,12 @@ impl AuditGate {
     fn build_entry(
         &self,
         at: &EventPosition,
-        about: Option<&EventMetadata>,
+        metadata: Option<&EventMetadata>,
         commit_time_us: i64,
         outcome: AuditOutcome,
     ) -> AuditEntry {
         AuditEntry {
-            about: about.map_or_else(|| EventMetadata::from_position(at), EventMetadata::clone),
+            metadata: metadata.map_or_else(|| EventMetadata::from_position(at), EventMetadata::clone),
             repeated: self.sender.was_finished_in_earlier_session(at),
             position: at.to_string(),
             commit_time_us,
@@ -176,7 +176,7 @@ impl AuditGate {
 
     /// Updates the audit entry of a sent record that the target refused.
     fn mark_entry_refused(&mut self, refused: &RefusedRecord<'_>) {
-        if let (Some(outcome), Some(entry)) = (audit_outcome(refused.fate), self.draft_entry_mut(refused.seq)) {
+        if let (Some(outcome), Some(entry)) = (audit_outcome(refused.outcome), self.draft_entry_mut(refused.seq)) {
             entry.outcome = outcome;
             entry.attempts = refused.attempts;
             entry.last_error = Some(refused.error.to_string());
@@ -310,8 +310,8 @@ fn set_entry_time_if_unset(entry: &mut AuditEntry, now: SystemTime) {
 }
 
 /// The outcome to write to the audit log; `None` for a position record, which is not an event.
-fn audit_outcome(fate: RecordOutcome) -> Option<AuditOutcome> {
-    match fate {
+fn audit_outcome(outcome: RecordOutcome) -> Option<AuditOutcome> {
+    match outcome {
         RecordOutcome::Published => Some(AuditOutcome::Published),
         RecordOutcome::DeadLettered(reason) => Some(AuditOutcome::DeadLettered(reason)),
         RecordOutcome::Skipped(reason) => Some(AuditOutcome::Skipped(reason)),

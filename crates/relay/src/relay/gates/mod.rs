@@ -21,7 +21,7 @@ use tailpost_stores::audit::AuditSender;
 use tailpost_stores::delivered::DeliveryNotes;
 use tailpost_stores::sequences::PipelineSequenceNumbers;
 
-use super::news::RelayUpdate;
+use super::update::RelayUpdate;
 use super::window::InFlightWindow;
 
 /// The gates of one relay.

@@ -9,7 +9,7 @@ use tailpost_core::position::Position;
 use tailpost_core::receipt::{DeliveryReceipt, RowDigest};
 use tailpost_stores::delivered::{DeliveryNotes, PreparedNotes};
 
-use crate::relay::news::RelayUpdate;
+use crate::relay::update::RelayUpdate;
 
 #[derive(Debug)]
 pub(super) struct ReceiptGate {
@@ -39,7 +39,7 @@ impl ReceiptGate {
                 let receipt = self.current.take();
                 let record = sent.outgoing.record();
                 if let Some(receipt) = receipt.as_ref().filter(|_| record.encoded_from.is_some()) {
-                    receipt.lock_schema_stamps().add_schemas_of(record);
+                    receipt.lock_schema_refs().add_schemas_of(record);
                 }
                 self.in_flight.extend(receipt.map(|receipt| (sent.seq, receipt)));
             }
@@ -80,7 +80,7 @@ impl ReceiptGate {
             None => self.current.take(),
         }?;
         self.notes.refuse_row_for_one_sink(&receipt, sink);
-        Some(receipt.print.digest(&receipt.table.name))
+        Some(receipt.fingerprint.digest(&receipt.table.name))
     }
 
     fn remove_in_flight_receipt(&mut self, seq: Seq) -> Option<Arc<DeliveryReceipt>> {

@@ -16,10 +16,10 @@ use spans::SpanListener;
 use status::StatusUpdater;
 use tailpost_core::status::PipelineStatus;
 
-use super::news::RelayUpdate;
+use super::update::RelayUpdate;
 
 pub(super) trait RelayListener: fmt::Debug + Send {
-    /// Runs on the relay's task, for some kinds of news once per event. It must be quick and must not block.
+    /// Runs on the relay's task, for some kinds of updates once per event. It must be quick and must not block.
     fn on_relay_update(&mut self, update: &RelayUpdate<'_>);
 }
 

@@ -12,7 +12,7 @@ use tailpost_core::status::notices;
 use tailpost_core::status::notices::{DeadLetterNotice, DeadLetterNotices};
 
 use super::RelayListener;
-use crate::relay::news::RelayUpdate;
+use crate::relay::update::RelayUpdate;
 
 /// The pending webhook notifications for dead letters in flight.
 #[derive(Debug)]

@@ -18,8 +18,8 @@ use tailpost_core::status::PipelineStatus;
 use tailpost_core::status::events::{LISTED_EVENTS, ListedEvent, RecentEvents};
 
 use super::RelayListener;
-use crate::relay::news::{RefusedRecord, RelayUpdate, SentRecord, SkippedEvent};
 use crate::relay::sent_events::describe_target;
+use crate::relay::update::{RefusedRecord, RelayUpdate, SentRecord, SkippedEvent};
 use crate::relay::window::InFlightWindow;
 
 const PUBLISH_INTERVAL: Duration = Duration::from_millis(250);
@@ -32,7 +32,7 @@ pub(super) struct RecentEventsListener {
     of_earlier_sessions: Arc<RecentEvents>,
     last: EventRing,
     dead_letters: EventRing,
-    /// Whether the status lacks an event or its final fate.
+    /// Whether the status lacks an event or its final outcome.
     is_outdated: bool,
     publish_at: Instant,
 }
@@ -74,7 +74,7 @@ impl RecentEventsListener {
         let slot = self
             .dead_letters
             .overwrite_oldest(Some(seq), RecordOutcome::DeadLettered(letter.reason), time_ms);
-        slot.copy_event_id_and_type_from(letter.record.about.as_deref());
+        slot.copy_event_id_and_type_from(letter.record.metadata.as_deref());
         slot.copy_dead_letter(letter);
         slot
     }
@@ -94,7 +94,7 @@ impl RecentEventsListener {
 
     fn add_skipped_event(&mut self, skipped: &SkippedEvent<'_>) {
         let slot = self.add_slot_for_skipped_event(skipped.reason, Some(skipped.at), skipped.commit_time_us);
-        slot.copy_event_id_and_type_from(skipped.about);
+        slot.copy_event_id_and_type_from(skipped.metadata);
         if let Some(record) = skipped.record {
             slot.copy_topic_and_key_from(record);
         }
@@ -107,7 +107,7 @@ impl RecentEventsListener {
             .iter_mut()
             .find(|slot| slot.unsettled == Some(refused.seq))
         {
-            slot.fate = Some(refused.fate);
+            slot.outcome = Some(refused.outcome);
         }
         if let Some(letter) = refused.dead_letter {
             self.add_dead_letter(refused.seq, letter);
@@ -170,10 +170,15 @@ struct EventRing {
 }
 
 impl EventRing {
-    fn overwrite_oldest(&mut self, unsettled: Option<Seq>, fate: RecordOutcome, time_ms: i64) -> &mut RecentEventSlot {
+    fn overwrite_oldest(
+        &mut self,
+        unsettled: Option<Seq>,
+        outcome: RecordOutcome,
+        time_ms: i64,
+    ) -> &mut RecentEventSlot {
         self.newest = self.newest.checked_sub(1).unwrap_or(LISTED_EVENTS - 1);
         let slot = &mut self.slots[self.newest];
-        (slot.unsettled, slot.fate, slot.time_ms, slot.position) = (unsettled, Some(fate), time_ms, None);
+        (slot.unsettled, slot.outcome, slot.time_ms, slot.position) = (unsettled, Some(outcome), time_ms, None);
         for text in [
             &mut slot.id,
             &mut slot.event_type,
@@ -189,7 +194,7 @@ impl EventRing {
     fn remove_if_newest(&mut self, seq: Seq) {
         let slot = &mut self.slots[self.newest];
         if slot.unsettled == Some(seq) {
-            (slot.unsettled, slot.fate) = (None, None);
+            (slot.unsettled, slot.outcome) = (None, None);
             self.newest = (self.newest + 1) % LISTED_EVENTS;
         }
     }
@@ -207,7 +212,7 @@ impl EventRing {
 #[derive(Debug, Default)]
 struct RecentEventSlot {
     /// `None` if the slot is empty.
-    fate: Option<RecordOutcome>,
+    outcome: Option<RecordOutcome>,
     /// The record's sequence number, until the record is settled.
     unsettled: Option<Seq>,
     time_ms: i64,
@@ -226,12 +231,12 @@ impl RecentEventSlot {
         copy_truncated_text(&mut self.key, record.unencoded_key().map_or(&[][..], |key| key));
     }
 
-    fn copy_event_id_and_type_from(&mut self, about: Option<&EventMetadata>) {
-        let Some(about) = about else { return };
-        copy_truncated_text(&mut self.id, about.event_id.as_bytes());
+    fn copy_event_id_and_type_from(&mut self, metadata: Option<&EventMetadata>) {
+        let Some(metadata) = metadata else { return };
+        copy_truncated_text(&mut self.id, metadata.event_id.as_bytes());
         copy_truncated_text(
             &mut self.event_type,
-            about.event_type.as_deref().unwrap_or_default().as_bytes(),
+            metadata.event_type.as_deref().unwrap_or_default().as_bytes(),
         );
     }
 
@@ -248,7 +253,7 @@ impl RecentEventSlot {
     fn to_listed_event(&self) -> Option<ListedEvent> {
         let position = self.position.as_ref().filter(|_| self.id.is_empty());
         Some(ListedEvent {
-            fate: self.fate?,
+            outcome: self.outcome?,
             is_settled: self.unsettled.is_none(),
             time_ms: self.time_ms,
             id: position.map_or_else(|| one_line_excerpt(&self.id), ToString::to_string),

@@ -11,7 +11,7 @@ use tailpost_core::status::trace::span::{Span, SpanContext};
 use tailpost_core::status::trace::tracer::Tracer;
 
 use super::RelayListener;
-use crate::relay::news::{RelayUpdate, SentRecord};
+use crate::relay::update::{RelayUpdate, SentRecord};
 use crate::relay::window::InFlightWindow;
 
 /// The error label for spans that are still open when the relay ends. The next session sends their events again.
@@ -41,7 +41,7 @@ struct OpenBatchSpan {
 #[derive(Debug)]
 struct OpenSendSpan {
     seq: Seq,
-    fate: RecordOutcome,
+    outcome: RecordOutcome,
     span: Span,
 }
 
@@ -52,7 +52,7 @@ impl RelayListener for SpanListener {
             RelayUpdate::BatchHandled { next } => self.mark_batch_processed(*next),
             RelayUpdate::Sent(sent) => self.start_send_span(sent),
             RelayUpdate::GivenBack(seq) => self.drop_send_span(*seq),
-            RelayUpdate::Refused(refused) => self.set_outcome(refused.seq, refused.fate),
+            RelayUpdate::Refused(refused) => self.set_outcome(refused.seq, refused.outcome),
             RelayUpdate::Reached(reached) => self.end_spans_of_finished_records(reached.window),
             RelayUpdate::Ended => self.fail_open_spans(),
             RelayUpdate::Skipped(_) | RelayUpdate::Filtered { .. } | RelayUpdate::Rejected | RelayUpdate::Failed(_) => {
@@ -96,9 +96,9 @@ impl SpanListener {
     fn start_send_span(&mut self, sent: &SentRecord<'_>) {
         let seq = sent.seq;
         let record = sent.outgoing.record();
-        let fate = sent.outgoing.outcome_when_acked();
+        let outcome = sent.outgoing.outcome_when_acked();
         let span = Span::start_send_span(self.tracer.origin(), record, sent.commit_time_us, self.current);
-        self.sends.extend(span.map(|span| OpenSendSpan { seq, fate, span }));
+        self.sends.extend(span.map(|span| OpenSendSpan { seq, outcome, span }));
     }
 
     /// Drops the span of a record that the sink did not take. The next attempt starts a new span.
@@ -109,11 +109,11 @@ impl SpanListener {
     }
 
     /// Changes the outcome that a record's span will report, after the target refused the record.
-    fn set_outcome(&mut self, seq: Seq, fate: RecordOutcome) {
+    fn set_outcome(&mut self, seq: Seq, outcome: RecordOutcome) {
         if let Ok(at) = self.sends.binary_search_by_key(&seq, |send| send.seq)
             && let Some(send) = self.sends.get_mut(at)
         {
-            send.fate = fate;
+            send.outcome = outcome;
         }
     }
 
@@ -155,9 +155,9 @@ impl SpanListener {
     }
 }
 
-fn end_send_span(tracer: &Tracer, OpenSendSpan { fate, mut span, .. }: OpenSendSpan) {
+fn end_send_span(tracer: &Tracer, OpenSendSpan { outcome, mut span, .. }: OpenSendSpan) {
     span.end = SystemTime::now();
-    span.error = match fate {
+    span.error = match outcome {
         RecordOutcome::Published | RecordOutcome::Position => None,
         RecordOutcome::DeadLettered(reason) => Some(reason.label()),
         RecordOutcome::Skipped(reason) => Some(reason.label()),
@@ -193,7 +193,7 @@ mod tests {
                 value: Some(Bytes::from(value)),
             }],
             timestamp_ms: 0,
-            about: None,
+            metadata: None,
             encoded_from: None,
         }
     }
@@ -219,7 +219,7 @@ mod tests {
                 ended,
             };
             for parent in 1..=3 {
-                let (seq, fate) = (fixture.window.next_seq(), RecordOutcome::Published);
+                let (seq, outcome) = (fixture.window.next_seq(), RecordOutcome::Published);
                 fixture.spans.start_send_span(&SentRecord {
                     event_id: b"",
                     event_type: b"",
@@ -228,7 +228,7 @@ mod tests {
                     at: None,
                     commit_time_us: 0,
                 });
-                fixture.window.add_sent_record(0, 0, std::time::Instant::now(), fate);
+                fixture.window.add_sent_record(0, 0, std::time::Instant::now(), outcome);
             }
             fixture
         }

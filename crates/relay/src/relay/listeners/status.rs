@@ -7,7 +7,7 @@ use tailpost_core::batch::LogBatch;
 use tailpost_core::status::PipelineStatus;
 
 use super::{ListenerSettings, RelayListener};
-use crate::relay::news::{ReachedPoint, RelayUpdate};
+use crate::relay::update::{ReachedPoint, RelayUpdate};
 
 #[derive(Debug)]
 pub(super) struct StatusUpdater {

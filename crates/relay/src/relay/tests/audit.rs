@@ -89,20 +89,20 @@ async fn until(what: impl Fn() -> bool) {
 }
 
 /// The facts about an event that its record carries for the audit log.
-fn about(pipeline: &Pipeline) -> Option<Box<tailpost_core::record::EventMetadata>> {
+fn metadata(pipeline: &Pipeline) -> Option<Box<tailpost_core::record::EventMetadata>> {
     match ProcessorChain::new(pipeline).process(event(1, true)) {
-        Ok(ProcessOutcome::Publish(record)) => record.about,
+        Ok(ProcessOutcome::Publish(record)) => record.metadata,
         other => panic!("{other:?}"),
     }
 }
 
 #[test]
 fn event_metadata_is_kept_only_if_an_audit_log_or_a_delivery_log_is_configured() {
-    assert_eq!(about(&pipeline("")), None);
-    let kept = about(&pipeline_with("", ", dispatches: {type: stdout}")).unwrap();
+    assert_eq!(metadata(&pipeline("")), None);
+    let kept = metadata(&pipeline_with("", ", dispatches: {type: stdout}")).unwrap();
     assert_eq!((kept.event_type, kept.audited), (None, Vec::new()));
     let fields = ", audit: {path: l, fields: {id: '${aggregate_id}', absent: '${absent}'}}";
-    let kept = about(&pipeline_with("", fields)).unwrap();
+    let kept = metadata(&pipeline_with("", fields)).unwrap();
     assert_eq!(kept.audited, [Some("1".to_owned()), None]);
 }
 

@@ -104,7 +104,7 @@ struct WindowEntry {
     sent_us: u64,
     /// The record's size. No sink accepts a record whose size overflows a `u32`.
     bytes: u32,
-    fate: RecordOutcome,
+    outcome: RecordOutcome,
     /// Whether its latencies are counted.
     is_timed: bool,
 }
@@ -114,7 +114,7 @@ impl WindowEntry {
     #[inline]
     fn record_latencies_once(&mut self, window_us: u64, now_us: i64, progress: &mut WatermarkProgress) {
         if mem::replace(&mut self.is_timed, true)
-            || matches!(self.fate, RecordOutcome::Position | RecordOutcome::Skipped(_))
+            || matches!(self.outcome, RecordOutcome::Position | RecordOutcome::Skipped(_))
         {
             return;
         }
@@ -174,14 +174,14 @@ impl InFlightWindow {
     }
 
     /// Adds a record that the sink has taken to the window.
-    pub fn add_sent_record(&mut self, bytes: u64, commit_time_us: i64, now: Instant, fate: RecordOutcome) {
+    pub fn add_sent_record(&mut self, bytes: u64, commit_time_us: i64, now: Instant, outcome: RecordOutcome) {
         let sent_us = now.saturating_duration_since(self.begun).as_micros();
         let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
         self.entries.push_back(WindowEntry {
             commit_time_us,
             sent_us: u64::try_from(sent_us).unwrap_or(u64::MAX),
             bytes,
-            fate,
+            outcome,
             is_timed: false,
         });
         self.next += 1;
@@ -231,7 +231,7 @@ impl InFlightWindow {
         let arrived = mem::take(&mut *self.shared.arrived.lock().unwrap_or_else(PoisonError::into_inner));
         for seq in arrived {
             if let Some(entry) = self.entry_mut(seq) {
-                progress.arrived += u64::from(entry.fate == RecordOutcome::Published);
+                progress.arrived += u64::from(entry.outcome == RecordOutcome::Published);
                 entry.record_latencies_once(now, now_us, progress);
             }
         }
@@ -241,7 +241,7 @@ impl InFlightWindow {
                 break;
             };
             self.low += 1;
-            self.uncounted.add(entry.fate);
+            self.uncounted.add(entry.outcome);
             entry.record_latencies_once(now, now_us, progress);
             self.pop_reached_resume_points(progress);
         }
@@ -286,7 +286,7 @@ impl InFlightWindow {
         self.entries
             .iter()
             .take(before)
-            .for_each(|entry| settled.add(entry.fate));
+            .for_each(|entry| settled.add(entry.outcome));
         settled.skipped.merge(boundary.skipped.clone());
         Some(UnsettledCommit {
             position: boundary.position.clone(),
@@ -297,7 +297,7 @@ impl InFlightWindow {
     /// The outcome under which the record will be counted; `None` if it is already settled or was never sent.
     pub(crate) fn pending_outcome(&self, seq: Seq) -> Option<RecordOutcome> {
         let index = usize::try_from(seq.0.checked_sub(self.low)?).ok()?;
-        self.entries.get(index).map(|entry| entry.fate)
+        self.entries.get(index).map(|entry| entry.outcome)
     }
 
     /// Whether this record's outcome is final, even if earlier records are still pending.
@@ -312,9 +312,9 @@ impl InFlightWindow {
     }
 
     /// Changes the outcome under which a record in flight will be counted.
-    pub(crate) fn set_outcome(&mut self, seq: Seq, fate: RecordOutcome) {
+    pub(crate) fn set_outcome(&mut self, seq: Seq, outcome: RecordOutcome) {
         if let Some(entry) = self.entry_mut(seq) {
-            entry.fate = fate;
+            entry.outcome = outcome;
         }
     }
 

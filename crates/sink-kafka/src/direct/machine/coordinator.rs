@@ -123,8 +123,8 @@ impl Machine {
                 self.fail(Code::BrokerTransportFailure);
                 self.end_goal(Err(Code::BrokerTransportFailure));
             }
-            (_, Answer::Error(code, about)) if !is_coordinator_away(code) => {
-                match about.and_then(|name| self.indexes.get(&name).copied()) {
+            (_, Answer::Error(code, metadata)) if !is_coordinator_away(code) => {
+                match metadata.and_then(|name| self.indexes.get(&name).copied()) {
                     Some(index)
                         if code == Code::UnknownTopicOrPartition && self.partitions[index].may_still_appear(now) =>
                     {

@@ -30,7 +30,7 @@ pub(super) fn record(number: usize) -> Record {
         value: Some((number as u64).to_be_bytes().to_vec().into()),
         headers: Default::default(),
         timestamp_ms: 1,
-        about: None,
+        metadata: None,
         encoded_from: None,
     }
 }
@@ -237,7 +237,7 @@ struct Session {
     in_flight: Vec<(Request, Option<Answer>)>,
     next_record: usize,
     goal: Option<Goal>,
-    /// `None` if only news can wake the machine.
+    /// `None` if only an input can wake the machine.
     wake_at: Option<Instant>,
 }
 

@@ -85,12 +85,12 @@ impl ConnectionLoads {
 
     /// Counts one look, and returns the most looks in a row that found one connection without an answer.
     pub(super) fn look_for_silent_connection(&mut self) -> u32 {
-        let mut most = 0;
+        let mut max = 0;
         for load in self.0.values_mut().flatten() {
             load.silent_looks = if load.groups > 0 { load.silent_looks + 1 } else { 0 };
-            most = most.max(load.silent_looks);
+            max = max.max(load.silent_looks);
         }
-        most
+        max
     }
 }
 

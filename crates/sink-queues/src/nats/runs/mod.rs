@@ -164,7 +164,7 @@ impl JetstreamClient {
     }
 
     /// Reads the settings of a stream that has a busy key, if they are due.
-    pub(super) async fn refresh_ordered_batch_support(&self, patience: Duration) {
+    pub(super) async fn refresh_ordered_batch_support(&self, time_limit: Duration) {
         let Some(stream) = self.lock_known_streams().take_stream_to_look_up() else {
             return;
         };
@@ -173,7 +173,8 @@ impl JetstreamClient {
             subjects: Vec::new(),
             read_at: Instant::now(),
         };
-        let (support, next_after) = match timeout(patience, Box::pin(self.fetch_ordered_batch_support(&stream))).await {
+        let (support, next_after) = match timeout(time_limit, Box::pin(self.fetch_ordered_batch_support(&stream))).await
+        {
             Ok(Ok(Some(support))) => (support, SETTINGS_AGE),
             Ok(Err(error)) if error.kind == DeliveryErrorKind::Refused => (
                 without_runs("runs need the permission to publish to `$JS.API.STREAM.INFO.*`"),

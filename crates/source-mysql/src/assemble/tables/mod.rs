@@ -315,7 +315,7 @@ impl BinlogTables {
     ) -> Result<(), PlanFailure> {
         let mut plan = TableDecodePlan::with_columns(map, &resolved.table.columns)
             .map_err(|error| PlanFailure::Plan(Box::new(error)))?;
-        plan.flaw.clone_from(&resolved.flaw);
+        plan.unreadable_reason.clone_from(&resolved.unreadable_reason);
         if let Some(described) = self.by_id.get_mut(&id) {
             described.draft = Some(plan.with_name_case(self.selector.name_case()));
         }

@@ -128,7 +128,7 @@ fn item() -> impl Strategy<Value = Item> {
 }
 
 /// Every naming in two modes: rows are passed on at once, or buffered until their transaction ends.
-fn ways() -> impl Iterator<Item = (Naming, usize)> {
+fn remedies() -> impl Iterator<Item = (Naming, usize)> {
     NAMINGS.into_iter().flat_map(|naming| [(naming, 0), (naming, ALL)])
 }
 
@@ -146,7 +146,7 @@ proptest! {
         items in prop::collection::vec(item(), 1..10),
         cuts in prop::collection::vec((1..25_usize, 1..6_usize), 1..8),
     ) {
-        for (naming, held) in ways() {
+        for (naming, held) in remedies() {
             let log = Log::new(naming, &readable(&items, held));
             let mut position = log.beginning();
             let mut seen = Vec::new();
@@ -168,7 +168,7 @@ proptest! {
         batch in 1..30_usize,
         cut in 0..40_usize,
     ) {
-        for (naming, held) in ways() {
+        for (naming, held) in remedies() {
             let log = Log::new(naming, &readable(&items, held));
             // An earlier read may have stopped inside a transaction.
             let first = read(&log, &log.beginning(), held, cut, 1);
@@ -192,7 +192,7 @@ proptest! {
         items in prop::collection::vec(item(), 1..8),
         cut in 0..40_usize,
     ) {
-        for (naming, held) in ways() {
+        for (naming, held) in remedies() {
             let log = Log::new(naming, &readable(&items, held));
             let ids = |batches: &[LogBatch]| -> Vec<String> {
                 batches.iter().flat_map(|batch| &batch.events).map(|event| event.position.to_string()).collect()

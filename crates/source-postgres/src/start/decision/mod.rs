@@ -6,7 +6,7 @@ use tailpost_config::{PostgresStart, SlotKind};
 use tailpost_core::position::{LogPosition, Lsn, Position, PostgresPosition, SlotIdentity};
 use tailpost_source::ownership::{EarlierRuns, LockHolder, PipelineIdentity};
 use tailpost_source::{OwnershipError, RecoveryOverride};
-use tailpost_stores::marks::EarlierRunMark;
+use tailpost_stores::traces::EarlierRunTrace;
 
 use super::ownership::SlotAdmission;
 use super::setup::{ClusterFacts, check_same_server};
@@ -14,7 +14,7 @@ use crate::connection::control::SlotFacts;
 use crate::error::PostgresError;
 use crate::publication::readers::SlotReader;
 
-/// Judges the marks of a pipeline that has no checkpoint, and would read the slot `own`.
+/// Judges the traces of a pipeline that has no checkpoint, and would read the slot `own`.
 #[derive(Clone, Copy)]
 pub(super) struct SlotRules<'a> {
     pub(super) identity: &'a PipelineIdentity,
@@ -22,7 +22,7 @@ pub(super) struct SlotRules<'a> {
     pub(super) server: &'a ClusterFacts,
 }
 
-/// The state of the pipeline's slot, and of the slots that the marks name.
+/// The state of the pipeline's slot, and of the slots that the traces name.
 #[derive(Debug, Default)]
 pub(super) struct SlotEvidence {
     /// `None` if the slot does not exist.
@@ -33,7 +33,7 @@ pub(super) struct SlotEvidence {
     pub(super) seen_in_use: Option<Box<OwnershipError>>,
 }
 
-/// The position of a mark.
+/// The position of a trace.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct KnownPosition {
     pub(super) position: Lsn,
@@ -42,10 +42,10 @@ pub(super) struct KnownPosition {
 }
 
 impl SlotRules<'_> {
-    /// The marks that concern this slot. The server's mark knows the slot's last reader, so it outranks all others.
+    /// The traces that concern this slot. The server's trace knows the slot's last reader, so it outranks all others.
     pub(super) fn select_earlier_runs(
         self,
-        mut marks: Vec<EarlierRunMark>,
+        mut traces: Vec<EarlierRunTrace>,
         mut readers: Vec<SlotReader>,
     ) -> EarlierRuns {
         let Self { identity, own, server } = self;
@@ -53,29 +53,29 @@ impl SlotRules<'_> {
             LogPosition::Postgres(position) => position.system_identifier == server.system_identifier,
             LogPosition::Mysql(_) | LogPosition::Mongodb(_) => false,
         };
-        marks.retain(|mark| identity.is_mark_in_own_state_folder(mark) || mark.position().is_none_or(is_in_log));
-        // An upgrade or a restore keeps the comment and loses the slot, so our own mark counts on any server.
+        traces.retain(|trace| identity.is_trace_in_own_state_folder(trace) || trace.position().is_none_or(is_in_log));
+        // An upgrade or a restore keeps the comment and loses the slot, so our own trace counts on any server.
         readers.retain(|reader| {
             reader.system_identifier == server.system_identifier || reader.pipeline == identity.name()
         });
         if let Some(last) = readers.iter().find(|reader| reader.slot() == own.name) {
-            let mut runs = identity.classify_earlier_runs(vec![last.to_earlier_run_mark()], Some(own));
-            // The server's mark has no position.
+            let mut runs = identity.classify_earlier_runs(vec![last.to_earlier_run_trace()], Some(own));
+            // The server's trace has no position.
             if !runs.own.is_empty() {
-                runs.own.extend(identity.classify_earlier_runs(marks, Some(own)).own);
+                runs.own.extend(identity.classify_earlier_runs(traces, Some(own)).own);
             }
             return runs;
         }
-        marks.extend(readers.iter().map(SlotReader::to_earlier_run_mark));
-        let mut runs = identity.classify_earlier_runs(marks, Some(own));
+        traces.extend(readers.iter().map(SlotReader::to_earlier_run_trace));
+        let mut runs = identity.classify_earlier_runs(traces, Some(own));
         // An older checkpoint of another pipeline does not name its slot, so it says nothing about ours.
-        runs.alike.retain(|mark| mark.read_by.is_some());
+        runs.alike.retain(|trace| trace.read_by.is_some());
         runs
     }
 
-    /// The furthest position that the pipeline's own marks have in this log.
+    /// The furthest position that the pipeline's own traces have in this log.
     pub(super) fn last_known_position(self, runs: &EarlierRuns) -> Option<KnownPosition> {
-        let mut checkpoints = runs.own.iter().filter_map(|mark| mark.checkpoint.as_ref());
+        let mut checkpoints = runs.own.iter().filter_map(|trace| trace.checkpoint.as_ref());
         checkpoints.find_map(|checkpoint| match checkpoint.position.log_position() {
             LogPosition::Postgres(saved) if check_same_server(saved, self.server).is_ok() => Some(KnownPosition {
                 position: saved.base,
@@ -105,14 +105,14 @@ impl SlotRules<'_> {
     /// Fails for another pipeline's slot, which `--accept-gap` must not take over.
     fn find_gap(self, runs: &EarlierRuns, slots: SlotEvidence) -> Result<Option<PostgresError>, Box<OwnershipError>> {
         let name = &self.own.name;
-        let gone = |mark: &EarlierRunMark| PostgresError::SlotAndCheckpointLost {
+        let gone = |trace: &EarlierRunTrace| PostgresError::SlotAndCheckpointLost {
             slot: name.clone(),
-            pipeline: mark.pipeline.clone(),
-            place: mark.place.to_string(),
+            pipeline: trace.pipeline.clone(),
+            place: trace.place.to_string(),
         };
-        if let Some(mark) = runs.own.first() {
+        if let Some(trace) = runs.own.first() {
             let Some(slot) = slots.own else {
-                return Ok(Some(gone(mark)));
+                return Ok(Some(gone(trace)));
             };
             let confirmed = slot.confirmed.unwrap_or_default();
             let last = self.last_known_position(runs);
@@ -124,23 +124,23 @@ impl SlotRules<'_> {
             }));
         }
         let mut renamed = None;
-        for mark in &runs.alike {
-            let Some(read_by) = &mark.read_by else { continue };
+        for trace in &runs.alike {
+            let Some(read_by) = &trace.read_by else { continue };
             let Some(earlier) = &read_by.file.slot else { continue };
             if earlier.name != *name {
                 let is_behind = |other: &Option<Lsn>| slots.own.as_ref().is_none_or(|own| own.confirmed > *other);
                 if renamed.is_none() && slots.idle.get(&earlier.name).is_some_and(is_behind) {
-                    renamed = Some(self.identity.renamed_pipeline_error(mark).into());
+                    renamed = Some(self.identity.renamed_pipeline_error(trace).into());
                 }
             } else if slots.own.is_none() {
-                return Ok(Some(gone(mark)));
+                return Ok(Some(gone(trace)));
             } else {
                 return Err(Box::new(OwnershipError::SlotOfOther {
                     slot: name.clone(),
                     own: self.identity.name().to_owned(),
-                    other: mark.pipeline.clone(),
+                    other: trace.pipeline.clone(),
                     selected: read_by.file.selected.clone(),
-                    place: mark.place.to_string(),
+                    place: trace.place.to_string(),
                 }));
             }
         }
@@ -156,7 +156,7 @@ pub(super) struct BusySlot {
     /// The `application_name` of the process; `None` if the process has ended.
     pub(super) application: Option<String>,
     pub(super) last_reader: Option<SlotReader>,
-    /// Whether the process may be this pipeline in a version without badges.
+    /// Whether the process may be this pipeline in a version without identity locks.
     pub(super) is_older_self: bool,
 }
 
@@ -171,7 +171,7 @@ impl BusySlot {
             last_reader,
             is_older_self,
         } = self;
-        // The badge cannot compare wildcards, but the server's mark has the patterns themselves.
+        // The identity lock cannot compare wildcards, but the server's trace has the patterns themselves.
         let is_apart = |reader: &SlotReader| !reader.read_by.file.selected.overlaps(identity.selected_patterns());
         if holder == LockHolder::Similar && last_reader.as_ref().is_some_and(is_apart) {
             holder = LockHolder::OtherScope;

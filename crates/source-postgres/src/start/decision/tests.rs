@@ -1,7 +1,7 @@
 //! The decision about a start without a checkpoint.
 
 use RecoveryOverride::{AcceptGap, Nothing};
-use tailpost_source::ownership::testing::{Edit, NAME, OTHER_EVENTS, SLOT, Starter, TOPIC, halt_name, mark_of};
+use tailpost_source::ownership::testing::{Edit, NAME, OTHER_EVENTS, SLOT, Starter, TOPIC, halt_name, trace_of};
 
 use super::*;
 use crate::start::setup::tests::{server, slot};
@@ -13,7 +13,7 @@ fn slot_at(confirmed: u64) -> SlotFacts {
     }
 }
 
-/// The starting pipeline's slot is at `own`. The marks' slot is idle at their position.
+/// The starting pipeline's slot is at `own`. The traces' slot is idle at their position.
 fn slots(own: Option<u64>) -> SlotEvidence {
     SlotEvidence {
         own: own.map(slot_at),
@@ -22,13 +22,13 @@ fn slots(own: Option<u64>) -> SlotEvidence {
     }
 }
 
-fn outcome(starter: &Starter, marks: Vec<EarlierRunMark>, readers: Vec<SlotReader>, slots: SlotEvidence) -> String {
+fn outcome(starter: &Starter, traces: Vec<EarlierRunTrace>, readers: Vec<SlotReader>, slots: SlotEvidence) -> String {
     let rules = SlotRules {
         identity: &starter.identity,
         own: starter.slot.as_ref().unwrap(),
         server: &server(),
     };
-    let runs = rules.select_earlier_runs(marks, readers);
+    let runs = rules.select_earlier_runs(traces, readers);
     let start = starter.start(None, &runs).map_err(PostgresError::from);
     match start.and_then(|start| rules.judge_earlier_runs(&runs, slots, start.recovery)) {
         Err(error) => halt_name(error),
@@ -39,7 +39,7 @@ fn outcome(starter: &Starter, marks: Vec<EarlierRunMark>, readers: Vec<SlotReade
 }
 
 #[test]
-fn a_mark_decides_whether_a_start_is_the_first_continues_or_halts() {
+fn a_trace_decides_whether_a_start_is_the_first_continues_or_halts() {
     let cases: &[(&[Edit], Option<u64>, RecoveryOverride, &str)] = &[
         (&[], Some(100), Nothing, "continues"),
         (&[], Some(101), Nothing, "SlotAhead"),
@@ -60,30 +60,30 @@ fn a_mark_decides_whether_a_start_is_the_first_continues_or_halts() {
         (&[NAME, SLOT, OTHER_EVENTS], None, Nothing, "first start"),
     ];
     for case @ &(edits, own, flag, expected) in cases {
-        let found = outcome(&Starter::new(edits, flag), vec![mark_of(&[])], vec![], slots(own));
+        let found = outcome(&Starter::new(edits, flag), vec![trace_of(&[])], vec![], slots(own));
         assert_eq!(found, expected, "{case:?}");
     }
 }
 
 #[test]
-fn a_slot_may_be_ahead_of_the_mark_of_a_killed_run() {
-    let mut mark = mark_of(&[]);
-    mark.checkpoint.as_mut().unwrap().is_final = false;
+fn a_slot_may_be_ahead_of_the_trace_of_a_killed_run() {
+    let mut trace = trace_of(&[]);
+    trace.checkpoint.as_mut().unwrap().is_final = false;
     let starter = Starter::new(&[], Nothing);
-    assert_eq!(outcome(&starter, vec![mark], vec![], slots(Some(101))), "continues");
+    assert_eq!(outcome(&starter, vec![trace], vec![], slots(Some(101))), "continues");
 }
 
 #[test]
 fn a_running_pipeline_or_a_sibling_was_not_renamed() {
     let starter = Starter::new(&[NAME, SLOT], Nothing);
-    let sibling = mark_of(&[("name: orders", "name: sibling")]);
-    for (mark, slots) in [(mark_of(&[]), SlotEvidence::default()), (sibling, slots(None))] {
-        assert_eq!(outcome(&starter, vec![mark], vec![], slots), "first start");
+    let sibling = trace_of(&[("name: orders", "name: sibling")]);
+    for (trace, slots) in [(trace_of(&[]), SlotEvidence::default()), (sibling, slots(None))] {
+        assert_eq!(outcome(&starter, vec![trace], vec![], slots), "first start");
     }
 }
 
 #[test]
-fn a_slot_without_a_mark_is_taken_unless_another_pipeline_was_seen_reading_it() {
+fn a_slot_without_a_trace_is_taken_unless_another_pipeline_was_seen_reading_it() {
     let starter = Starter::new(&[], AcceptGap);
     assert_eq!(outcome(&starter, vec![], vec![], slots(Some(100))), "first start");
     let mut seen = slots(Some(100));
@@ -102,11 +102,11 @@ fn the_last_reader_on_this_server_outranks_the_state_folder() {
         ("second", 7, "SlotOfOther"),
         ("second", 8, "continues"),
     ] {
-        let mark = mark_of(&[]);
+        let trace = trace_of(&[]);
         let line =
-            serde_json::json!({"pipeline": name, "system_identifier": server, "since_us": 0, "read_by": mark.read_by});
+            serde_json::json!({"pipeline": name, "system_identifier": server, "since_us": 0, "read_by": trace.read_by});
         let readers = vec![serde_json::from_value(line).unwrap()];
-        let found = outcome(&starter, vec![mark], readers, slots(Some(100)));
+        let found = outcome(&starter, vec![trace], readers, slots(Some(100)));
         assert_eq!(found, expected, "{case:?}");
     }
 }
@@ -177,8 +177,8 @@ fn a_common_fallback_topic_is_no_sign_of_a_rename_if_both_pipelines_have_their_o
         (FALLBACK_AS_TOPIC, &[NAME, SLOT, FALLBACK], "Renamed"),
     ];
     for case @ &(before, now, expected) in cases {
-        let marks = vec![mark_of(&[before])];
-        let found = outcome(&Starter::new(now, Nothing), marks, vec![], slots(None));
+        let traces = vec![trace_of(&[before])];
+        let found = outcome(&Starter::new(now, Nothing), traces, vec![], slots(None));
         assert_eq!(found, expected, "{case:?}");
     }
 }

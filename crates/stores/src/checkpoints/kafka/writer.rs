@@ -180,10 +180,10 @@ impl PositionWriter {
         Ok(())
     }
 
-    /// Repeats a call until its outcome is known or `patience` has elapsed.
+    /// Repeats a call until its outcome is known or `time_limit` has elapsed.
     fn retry_until_outcome_known(
         &self,
-        patience: Duration,
+        time_limit: Duration,
         call: fn(&ThreadedProducer<CheckpointContext>, Duration) -> Result<(), TransactionError>,
     ) -> Result<(), TransactionError> {
         let make = |timeout| match self.refusal_reason() {
@@ -194,7 +194,7 @@ impl PositionWriter {
                 reason,
             }),
         };
-        retry_until_outcome_known(&AtomicBool::new(false), Some(patience), make, |_, _| {})
+        retry_until_outcome_known(&AtomicBool::new(false), Some(time_limit), make, |_, _| {})
     }
 
     fn refusal_reason(&self) -> Option<String> {

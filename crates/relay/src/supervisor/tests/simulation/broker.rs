@@ -9,7 +9,7 @@ use std::sync::Arc;
 use tailpost_core::delivery::{DeliveryErrorKind, RecordFault};
 use tailpost_sink::{KafkaSinkError, SinkError};
 
-use super::delivery::{BatchFate, CommitFate, Delivery, Item};
+use super::delivery::{BatchOutcome, CommitOutcome, Delivery, Item};
 use super::log::Kind;
 use super::producer::Producer;
 use super::world::{ProcessId, World};
@@ -56,7 +56,7 @@ impl World {
         lost.into_iter().for_each(|producer| self.close(producer));
     }
 
-    pub(super) fn arrive(&mut self, producer: u64, partition: usize, items: Vec<Item>, fate: BatchFate) {
+    pub(super) fn arrive(&mut self, producer: u64, partition: usize, items: Vec<Item>, outcome: BatchOutcome) {
         let once = self.is_exactly_once();
         let state = self.broker.get(producer);
         let (process, closed) = (state.process, state.closed);
@@ -64,18 +64,21 @@ impl World {
             return;
         }
         let fenced = once && state.epoch != self.broker.epoch;
-        let fate = if fenced { BatchFate::Fenced } else { fate };
+        let outcome = if fenced { BatchOutcome::Fenced } else { outcome };
         let numbers: Vec<usize> = items.iter().map(|item| item.number).collect();
-        match fate {
-            BatchFate::Lost | BatchFate::Fenced | BatchFate::Refused { .. } => {
-                self.note(format_args!("{numbers:?}: {fate:?}"));
+        match outcome {
+            BatchOutcome::Lost | BatchOutcome::Fenced | BatchOutcome::Refused { .. } => {
+                self.note(format_args!("{numbers:?}: {outcome:?}"));
             }
             // An in-flight batch still arrives after its process has died.
-            _ if self.is_dead(process) => self.note(format_args!("{numbers:?}: {fate:?}, from the dead")),
-            _ if !self.step(process, format_args!("{numbers:?}: {fate:?}")) => return,
+            _ if self.is_dead(process) => self.note(format_args!("{numbers:?}: {outcome:?}, from the dead")),
+            _ if !self.step(process, format_args!("{numbers:?}: {outcome:?}")) => return,
             _ => {}
         }
-        if !matches!(fate, BatchFate::Lost | BatchFate::Fenced | BatchFate::Refused { .. }) {
+        if !matches!(
+            outcome,
+            BatchOutcome::Lost | BatchOutcome::Fenced | BatchOutcome::Refused { .. }
+        ) {
             if once {
                 self.broker.get(producer).uncommitted.extend(&items);
             } else {
@@ -83,14 +86,14 @@ impl World {
             }
         }
         let log = Arc::clone(&self.log);
-        let result = |item: &Item| match fate {
-            BatchFate::Delivered => None,
-            BatchFate::DeliveredAndFailed | BatchFate::Lost => Some(DeliveryErrorKind::Unavailable),
-            BatchFate::Fenced => Some(DeliveryErrorKind::Fenced),
-            BatchFate::Refused { told: true } if log.changes()[item.number].kind != Kind::Refused => {
+        let result = |item: &Item| match outcome {
+            BatchOutcome::Delivered => None,
+            BatchOutcome::DeliveredAndFailed | BatchOutcome::Lost => Some(DeliveryErrorKind::Unavailable),
+            BatchOutcome::Fenced => Some(DeliveryErrorKind::Fenced),
+            BatchOutcome::Refused { told: true } if log.changes()[item.number].kind != Kind::Refused => {
                 Some(DeliveryErrorKind::Unavailable)
             }
-            BatchFate::Refused { .. } => Some(DeliveryErrorKind::Record(RecordFault::Refused)),
+            BatchOutcome::Refused { .. } => Some(DeliveryErrorKind::Record(RecordFault::Refused)),
         };
         let items = items.into_iter().map(|item| (item, result(&item))).collect();
         let after = self.delay();
@@ -114,7 +117,7 @@ impl World {
         }
     }
 
-    pub(super) fn commit_arrives(&mut self, producer: u64, fate: CommitFate) {
+    pub(super) fn commit_arrives(&mut self, producer: u64, outcome: CommitOutcome) {
         let state = self.broker.get(producer);
         let (process, epoch) = (state.process, state.epoch);
         if state.closed == Some(false) {
@@ -123,11 +126,11 @@ impl World {
         let Some((_, position)) = state.commit.clone() else {
             return;
         };
-        let result = match fate {
+        let result = match outcome {
             _ if epoch != self.broker.epoch => Err(fenced()),
-            CommitFate::Aborted => Err(aborted("aborted")),
-            CommitFate::Unknown { done: false } => Err(aborted("unknown")),
-            CommitFate::Done | CommitFate::Unknown { done: true } => {
+            CommitOutcome::Aborted => Err(aborted("aborted")),
+            CommitOutcome::Unknown { done: false } => Err(aborted("unknown")),
+            CommitOutcome::Done | CommitOutcome::Unknown { done: true } => {
                 if self.is_dead(process) {
                     self.note(format_args!("commit of {position}, from the dead"));
                 } else if !self.step(process, format_args!("commit {position}")) {
@@ -137,8 +140,8 @@ impl World {
                 items.sort_by_key(|item| item.seq);
                 self.append(&items);
                 self.make_saved(&position);
-                match fate {
-                    CommitFate::Done => Ok(()),
+                match outcome {
+                    CommitOutcome::Done => Ok(()),
                     _ => Err(aborted("unknown")),
                 }
             }

@@ -16,7 +16,7 @@ pub(super) struct Item {
 
 /// The outcome of sending a batch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum BatchFate {
+pub(super) enum BatchOutcome {
     Delivered,
     /// The batch is in the topic, but the answer is lost.
     DeliveredAndFailed,
@@ -30,7 +30,7 @@ pub(super) enum BatchFate {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum CommitFate {
+pub(super) enum CommitOutcome {
     Done,
     /// The producer does not learn whether the commit succeeded.
     Unknown {
@@ -50,7 +50,7 @@ pub(super) enum Delivery {
         producer: u64,
         partition: usize,
         items: Vec<Item>,
-        fate: BatchFate,
+        outcome: BatchOutcome,
     },
     Answer {
         producer: u64,
@@ -74,7 +74,7 @@ pub(super) enum Delivery {
     },
     CommitArrives {
         producer: u64,
-        fate: CommitFate,
+        outcome: CommitOutcome,
     },
     CommitAnswered {
         producer: u64,

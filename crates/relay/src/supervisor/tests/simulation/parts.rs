@@ -321,8 +321,8 @@ impl Connection {
                 if world.fault(|odds| odds.disconnect) {
                     return Err(PostgresError::Client(PostgresClientError::Closed).into());
                 }
-                let most = world.scenario.batch;
-                let limit = world.rng.within(1..=most) as usize;
+                let max = world.scenario.batch;
+                let limit = world.rng.within(1..=max) as usize;
                 let (now, read) = (world.now, Arc::clone(&world.log));
                 read.read(&mut cursor, now, limit)
             };

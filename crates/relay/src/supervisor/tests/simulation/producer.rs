@@ -15,7 +15,7 @@ use tailpost_sink::{KafkaSinkError, RECORD_OVERHEAD, ReturnReason, SinkError};
 use tokio::sync::Notify;
 
 use super::broker::{Broker, aborted};
-use super::delivery::{BatchFate, CommitFate, Delivery, Item};
+use super::delivery::{BatchOutcome, CommitOutcome, Delivery, Item};
 use super::log::Kind;
 use super::rules::{Topic, policy};
 use super::world::{Event, Millis, ProcessId, World};
@@ -276,8 +276,8 @@ impl World {
                 "change {change} is sent beside {in_flight} in flight, over the limit"
             ));
         }
-        let most = WindowLimits::from_delivery_config(&limits, once).uncommitted;
-        if most.is_some_and(|most| uncommitted >= most) {
+        let max = WindowLimits::from_delivery_config(&limits, once).uncommitted;
+        if max.is_some_and(|max| uncommitted >= max) {
             self.violate(format!(
                 "change {change} is sent beside {uncommitted} that are not committed"
             ));
@@ -345,8 +345,8 @@ impl World {
                 producer,
                 partition,
                 items,
-                fate,
-            } => self.arrive(producer, partition, items, fate),
+                outcome,
+            } => self.arrive(producer, partition, items, outcome),
             Delivery::Answer {
                 producer,
                 partition,
@@ -378,7 +378,7 @@ impl World {
                 state.ready.notify_one();
             }
             Delivery::TryCommit { producer } => self.try_commit(producer),
-            Delivery::CommitArrives { producer, fate } => self.commit_arrives(producer, fate),
+            Delivery::CommitArrives { producer, outcome } => self.commit_arrives(producer, outcome),
             Delivery::CommitAnswered { producer, result } => self.commit_answered(producer, result),
             Delivery::Expire { producer, transaction } => {
                 let state = self.broker.get(producer);
@@ -400,25 +400,25 @@ impl World {
     }
 
     fn transmit(&mut self, producer: u64, partition: usize) {
-        let most = self.rng.within(1..=BATCH);
+        let max = self.rng.within(1..=BATCH);
         let state = self.broker.get(producer);
         let target = &mut state.partitions[partition];
         if state.broken || target.busy || target.queue.is_empty() {
             return;
         }
         target.busy = true;
-        let count = target.queue.len().min(most as usize);
+        let count = target.queue.len().min(max as usize);
         let items: Vec<Item> = target.queue.drain(..count).collect();
         let refused = items
             .iter()
             .any(|item| item.topic == Topic::Events && self.log.changes()[item.number].kind == Kind::Refused);
-        let fate = if refused {
+        let outcome = if refused {
             let told = self.rng.chance(500);
-            BatchFate::Refused { told }
+            BatchOutcome::Refused { told }
         } else if self.fault(|odds| odds.fail) {
-            self.rng.pick(&[BatchFate::Lost, BatchFate::DeliveredAndFailed])
+            self.rng.pick(&[BatchOutcome::Lost, BatchOutcome::DeliveredAndFailed])
         } else {
-            BatchFate::Delivered
+            BatchOutcome::Delivered
         };
         let after = self.delay();
         self.deliver(
@@ -427,7 +427,7 @@ impl World {
                 producer,
                 partition,
                 items,
-                fate,
+                outcome,
             },
         );
     }
@@ -480,17 +480,17 @@ impl World {
         {
             return self.deliver(FLUSH, Delivery::TryCommit { producer });
         }
-        let fate = if self.fault(|odds| odds.commit) {
+        let outcome = if self.fault(|odds| odds.commit) {
             self.rng.pick(&[
-                CommitFate::Unknown { done: true },
-                CommitFate::Unknown { done: false },
-                CommitFate::Aborted,
+                CommitOutcome::Unknown { done: true },
+                CommitOutcome::Unknown { done: false },
+                CommitOutcome::Aborted,
             ])
         } else {
-            CommitFate::Done
+            CommitOutcome::Done
         };
         let after = self.delay();
-        self.deliver(after, Delivery::CommitArrives { producer, fate });
+        self.deliver(after, Delivery::CommitArrives { producer, outcome });
     }
 
     fn commit_answered(&mut self, producer: u64, result: Result<(), SinkError>) {

@@ -86,7 +86,7 @@ impl Scenario {
         };
         let log = Log::new(&mut rng, flavor, size);
         // A run enables only some kinds of fault: with all of them, few runs would get far.
-        let mut odds = |most: u64| if rng.chance(400) { rng.within(1..=most) } else { 0 };
+        let mut odds = |max: u64| if rng.chance(400) { rng.within(1..=max) } else { 0 };
         let odds = Odds {
             slow: odds(60),
             not_ready: odds(100),

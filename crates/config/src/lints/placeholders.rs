@@ -1,7 +1,7 @@
 //! Corrects text that is meant as a placeholder: a field's bare name, another tool's syntax, or a wrong prefix.
 
 use super::json::{QuoteTracker, is_meant_as_json};
-use super::{DISTINCT_FIELDS, SlipContext, TemplateUse, is_false_space, is_named_as_id};
+use super::{DISTINCT_FIELDS, LintContext, TemplateUse, is_false_space, is_named_as_id};
 use crate::error::suggest::closest_match;
 use crate::syntax::placeholder::is_in_capitals;
 use crate::syntax::template::{FieldConversion, is_env_or_file_placeholder};
@@ -44,7 +44,7 @@ struct Surroundings<'a> {
 }
 
 /// The corrected template, and the cause of the first correction.
-pub(super) fn correct_placeholders(written: &str, context: SlipContext<'_>) -> (String, Option<String>) {
+pub(super) fn correct_placeholders(written: &str, context: LintContext<'_>) -> (String, Option<String>) {
     let is_payload = context.usage == TemplateUse::Payload;
     let text = written.trim_matches(|c| is_false_space(c) || (c == '\t' && !is_payload));
     let mut cause = (text != written).then(|| "the text begins or ends with a tab or a no-break space".to_owned());
@@ -112,7 +112,7 @@ pub(super) fn next_piece(text: &str) -> &str {
 }
 
 /// The path at the start of the text if it is a field, and otherwise its first word.
-fn leading_name<'t>(text: &'t str, context: SlipContext<'_>) -> &'t str {
+fn leading_name<'t>(text: &'t str, context: LintContext<'_>) -> &'t str {
     let path = leading_path(text);
     if context.is_field(path) {
         path
@@ -130,7 +130,7 @@ fn sent_as_text(written: &str, text: String) -> Correction {
     }
 }
 
-fn correct_foreign_marks(rest: &str, around: Surroundings<'_>, context: SlipContext<'_>) -> Option<Correction> {
+fn correct_foreign_marks(rest: &str, around: Surroundings<'_>, context: LintContext<'_>) -> Option<Correction> {
     FOREIGN_MARKS.into_iter().find_map(|(open, close)| {
         let padding: &[char] = if close == "}}" { &[' ', '.'] } else { &[] };
         let inside = rest.strip_prefix(open)?.trim_start_matches(padding);
@@ -166,7 +166,7 @@ fn is_meant_as_placeholder(
     (open, name, after): (&str, &str, &str),
     is_known: bool,
     around: Surroundings<'_>,
-    context: SlipContext<'_>,
+    context: LintContext<'_>,
 ) -> bool {
     let is_plain_mark = matches!(open, "{" | "%" | "<");
     let after_quote = after.strip_prefix('"');
@@ -191,7 +191,7 @@ fn is_meant_as_placeholder(
 }
 
 /// Corrects a placeholder that lacks its closing brace, or has a prefix that its template does not know.
-fn correct_inside_braces(rest: &str, context: SlipContext<'_>) -> Option<Correction> {
+fn correct_inside_braces(rest: &str, context: LintContext<'_>) -> Option<Correction> {
     let (inside, _) = rest.strip_prefix("${")?.split_once('}')?;
     if is_env_or_file_placeholder(inside) || inside.contains(":-") || context.columns.contains(&inside) {
         return None;
@@ -251,7 +251,7 @@ fn correct_inside_braces(rest: &str, context: SlipContext<'_>) -> Option<Correct
 }
 
 /// Whether each word outside the placeholders is a field.
-fn has_only_field_names(mut text: &str, context: SlipContext<'_>) -> bool {
+fn has_only_field_names(mut text: &str, context: LintContext<'_>) -> bool {
     // Beside a placeholder, a word such as `status` is an ordinary part of a topic.
     if text.contains("${") && context.usage != TemplateUse::Key {
         return false;
@@ -266,7 +266,7 @@ fn has_only_field_names(mut text: &str, context: SlipContext<'_>) -> bool {
     true
 }
 
-fn correct_bare_name(whole: &str, rest: &str, has_only_fields: bool, context: SlipContext<'_>) -> Option<Correction> {
+fn correct_bare_name(whole: &str, rest: &str, has_only_fields: bool, context: LintContext<'_>) -> Option<Correction> {
     let name = leading_name(rest, context);
     let is_distinct = match context.usage {
         TemplateUse::Payload => false,

@@ -9,10 +9,10 @@ use super::labels::{EventLabel, EventRefusal};
 use super::matching::FoundCopies;
 use crate::read_back::{RecordPlace, UnverifiableCause, UnverifiableRange};
 
-/// Each event has exactly one fate.
+/// Each event has exactly one outcome.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]
-pub enum EventFate {
+pub enum EventOutcome {
     Found,
     Missing,
     Doubled,
@@ -24,7 +24,7 @@ pub enum EventFate {
     CannotKnow,
 }
 
-impl EventFate {
+impl EventOutcome {
     pub(super) const ALL: [Self; 9] = [
         Self::Found,
         Self::Missing,
@@ -51,31 +51,31 @@ impl EventFate {
         }
     }
 
-    pub(super) fn with_reason(self, reason: impl Into<String>) -> ExplainedFate {
-        ExplainedFate {
-            fate: self,
+    pub(super) fn with_reason(self, reason: impl Into<String>) -> ExplainedOutcome {
+        ExplainedOutcome {
+            outcome: self,
             reason: reason.into(),
             place: None,
         }
     }
 }
 
-pub(super) struct ExplainedFate {
-    pub(super) fate: EventFate,
-    /// Empty if the fate says everything.
+pub(super) struct ExplainedOutcome {
+    pub(super) outcome: EventOutcome,
+    /// Empty if the outcome says everything.
     pub(super) reason: String,
     pub(super) place: Option<RecordPlace>,
 }
 
-/// The fate of an event that the pipeline has put aside, has not yet passed or refuses; `None` for any other event.
-pub(super) fn classify_undelivered_event(label: &EventLabel) -> Option<ExplainedFate> {
-    let waiting = || (!label.is_before_checkpoint).then(|| EventFate::Waiting.with_reason(""));
+/// The outcome of an event that the pipeline has put aside, has not yet passed or refuses; `None` for any other event.
+pub(super) fn classify_undelivered_event(label: &EventLabel) -> Option<ExplainedOutcome> {
+    let waiting = || (!label.is_before_checkpoint).then(|| EventOutcome::Waiting.with_reason(""));
     label
         .dead_letter
         .as_ref()
-        .map(|letter| EventFate::DeadLetter.with_reason(letter))
+        .map(|letter| EventOutcome::DeadLetter.with_reason(letter))
         .or_else(waiting)
-        .or_else(|| label.refusal.as_ref().map(EventRefusal::fate))
+        .or_else(|| label.refusal.as_ref().map(EventRefusal::outcome))
 }
 
 impl EventRefusal {
@@ -90,11 +90,11 @@ impl EventRefusal {
         Self { is_skipped, reason }
     }
 
-    fn fate(&self) -> ExplainedFate {
+    fn outcome(&self) -> ExplainedOutcome {
         if self.is_skipped {
-            EventFate::Skipped.with_reason(&self.reason)
+            EventOutcome::Skipped.with_reason(&self.reason)
         } else {
-            EventFate::CannotKnow.with_reason(&self.reason)
+            EventOutcome::CannotKnow.with_reason(&self.reason)
         }
     }
 }
@@ -133,7 +133,11 @@ pub(super) struct OrderingKeyHistory {
 }
 
 impl OrderingKeyHistory {
-    pub(super) fn classify_found_event(&mut self, copies: &FoundCopies, spots: &[UnverifiableRange]) -> ExplainedFate {
+    pub(super) fn classify_found_event(
+        &mut self,
+        copies: &FoundCopies,
+        spots: &[UnverifiableRange],
+    ) -> ExplainedOutcome {
         let parts = [
             (copies.has_other_key, "key"),
             (copies.has_other_headers, "headers"),
@@ -141,25 +145,27 @@ impl OrderingKeyHistory {
         ];
         let parts = Vec::from_iter(parts.into_iter().filter_map(|(differs, part)| differs.then_some(part)));
         let overtaken = self.track_order_and_find_overtaken(copies, spots);
-        let fate = match (overtaken, copies.originals) {
+        let outcome = match (overtaken, copies.originals) {
             _ if !parts.is_empty() => {
-                EventFate::Different.with_reason(format!("differs in its {}", parts.join(" and ")))
+                EventOutcome::Different.with_reason(format!("differs in its {}", parts.join(" and ")))
             }
             _ if copies.is_plain_after_encoded => {
-                EventFate::Different.with_reason("not encoded, but follows an encoded record")
+                EventOutcome::Different.with_reason("not encoded, but follows an encoded record")
             }
-            (Some(place), _) => EventFate::OutOfOrder.with_reason(format!("an earlier event of its key is at {place}")),
-            (None, 0) => EventFate::Found.with_reason("sent by a replay"),
-            (None, 1) if copies.has_other_topic => EventFate::Found.with_reason("stored under another subject"),
+            (Some(place), _) => {
+                EventOutcome::OutOfOrder.with_reason(format!("an earlier event of its key is at {place}"))
+            }
+            (None, 0) => EventOutcome::Found.with_reason("sent by a replay"),
+            (None, 1) if copies.has_other_topic => EventOutcome::Found.with_reason("stored under another subject"),
             (None, 1) if copies.has_earlier_encoding => {
-                EventFate::Found.with_reason("with another schema than today's, or without one")
+                EventOutcome::Found.with_reason("with another schema than today's, or without one")
             }
-            (None, 1) => EventFate::Found.with_reason(""),
-            (None, count) => EventFate::Doubled.with_reason(format!("{count} records, the last at {}", copies.last)),
+            (None, 1) => EventOutcome::Found.with_reason(""),
+            (None, count) => EventOutcome::Doubled.with_reason(format!("{count} records, the last at {}", copies.last)),
         };
-        ExplainedFate {
+        ExplainedOutcome {
             place: Some(copies.first),
-            ..fate
+            ..outcome
         }
     }
 
@@ -193,7 +199,7 @@ impl OrderingKeyHistory {
         label: &EventLabel,
         spots: &[UnverifiableRange],
         clues: MissingRecordEvidence,
-    ) -> ExplainedFate {
+    ) -> ExplainedOutcome {
         // A key had another partition before its topic grew. Only a partition that has lost records is surely not new.
         let is_own = |spot: &UnverifiableRange| spot.partition == label.partition;
         let is_partition_certain = spots
@@ -222,15 +228,14 @@ impl OrderingKeyHistory {
                 spot @ UnverifiableRange {
                     partition: Some(other), ..
                 },
-            ) if !is_own(spot) => EventFate::CannotKnow.with_reason(format!(
+            ) if !is_own(spot) => EventOutcome::CannotKnow.with_reason(format!(
                 "it may have gone to partition {other}, for example before the topic grew, and there {}",
                 spot.cause
             )),
-            Some(spot) => EventFate::CannotKnow.with_reason(spot.cause.to_string()),
-            None if clues.has_changed_twin => {
-                EventFate::CannotKnow.with_reason("a record without an id has its key and timestamp, but another value")
-            }
-            None => EventFate::Missing.with_reason(""),
+            Some(spot) => EventOutcome::CannotKnow.with_reason(spot.cause.to_string()),
+            None if clues.has_changed_twin => EventOutcome::CannotKnow
+                .with_reason("a record without an id has its key and timestamp, but another value"),
+            None => EventOutcome::Missing.with_reason(""),
         }
     }
 }
@@ -270,7 +275,7 @@ mod tests {
 
     #[test]
     fn an_absent_event_is_reported_as_missing_unless_retention_may_have_deleted_it() {
-        let fate_with_clues = |partition, hour: i64, clues| {
+        let outcome_with_clues = |partition, hour: i64, clues| {
             let label = EventLabel {
                 id: String::new(),
                 position: String::new(),
@@ -286,37 +291,37 @@ mod tests {
             };
             OrderingKeyHistory::default()
                 .classify_missing_event(&label, &[retention(0, 1), retention(1, 5)], clues)
-                .fate
+                .outcome
         };
-        let fate = |partition, hour| fate_with_clues(partition, hour, MissingRecordEvidence::default());
+        let outcome = |partition, hour| outcome_with_clues(partition, hour, MissingRecordEvidence::default());
         let leading_rows = MissingRecordEvidence {
             row_clock_lead_ms: HOUR_MS,
             ..MissingRecordEvidence::default()
         };
         assert_eq!(
-            [2, 3].map(|hour| fate_with_clues(Some(0), hour, leading_rows)),
-            [EventFate::CannotKnow, EventFate::Missing]
+            [2, 3].map(|hour| outcome_with_clues(Some(0), hour, leading_rows)),
+            [EventOutcome::CannotKnow, EventOutcome::Missing]
         );
         assert_eq!(
-            [fate(Some(0), 2), fate(Some(1), 6), fate(None, 6)],
-            [EventFate::Missing; 3]
+            [outcome(Some(0), 2), outcome(Some(1), 6), outcome(None, 6)],
+            [EventOutcome::Missing; 3]
         );
         assert_eq!(
-            [fate(Some(0), 1), fate(Some(2), 2), fate(None, 2)],
-            [EventFate::CannotKnow; 3]
+            [outcome(Some(0), 1), outcome(Some(2), 2), outcome(None, 2)],
+            [EventOutcome::CannotKnow; 3]
         );
     }
 
     #[test]
     fn a_late_record_counts_as_a_duplicate_not_as_reordered_if_its_first_copy_may_have_expired() {
-        let fate = |spots: &[UnverifiableRange]| {
+        let outcome = |spots: &[UnverifiableRange]| {
             let mut history = OrderingKeyHistory::default();
             history.classify_found_event(&copies(2, 2), spots);
-            history.classify_found_event(&copies(1, 3), spots).fate
+            history.classify_found_event(&copies(1, 3), spots).outcome
         };
         assert_eq!(
-            (fate(&[]), fate(&[retention(0, 1)])),
-            (EventFate::OutOfOrder, EventFate::Doubled)
+            (outcome(&[]), outcome(&[retention(0, 1)])),
+            (EventOutcome::OutOfOrder, EventOutcome::Doubled)
         );
     }
 }

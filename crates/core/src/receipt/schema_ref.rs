@@ -6,18 +6,18 @@ use crate::record::encoded::UsedSchema;
 
 /// Enough of a schema to recognise it in a registry.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub struct SchemaStamp {
+pub struct SchemaRef {
     pub id: u32,
     pub version: u32,
     pub checksum: u32,
     pub subject: String,
 }
 
-/// The stamps of one row or one replay, as they are stored. Each has its length, its three numbers, and then its subject.
+/// The schema references of one row or one replay, as they are stored. Each has its length, its three numbers, and then its subject.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct SchemaStamps(pub Vec<u8>);
+pub struct SchemaRefs(pub Vec<u8>);
 
-impl SchemaStamps {
+impl SchemaRefs {
     pub fn add_schemas_of(&mut self, record: &Record) {
         if let Some(encoded) = &record.encoded_from {
             encoded
@@ -30,18 +30,18 @@ impl SchemaStamps {
 
     fn add(&mut self, schema: &UsedSchema) {
         let numbers = [schema.id, schema.version, schema.checksum].map(u32::to_be_bytes);
-        let stamp = [numbers.as_flattened(), schema.subject.as_bytes()].concat();
-        if length_prefixed_parts(&self.0).all(|known| known != stamp) {
-            push_length_prefixed(&mut self.0, &stamp).expect("a subject has at most 512 characters");
+        let schema_ref = [numbers.as_flattened(), schema.subject.as_bytes()].concat();
+        if length_prefixed_parts(&self.0).all(|known| known != schema_ref) {
+            push_length_prefixed(&mut self.0, &schema_ref).expect("a subject has at most 512 characters");
         }
     }
 }
 
-impl SchemaStamp {
-    /// Reads the bytes of [`SchemaStamps`]. `None` if they are damaged.
+impl SchemaRef {
+    /// Reads the bytes of [`SchemaRefs`]. `None` if they are damaged.
     pub fn parse_all(bytes: &[u8]) -> Option<Vec<Self>> {
-        let parse = |stamp: &[u8]| {
-            let (id, rest) = stamp.split_first_chunk()?;
+        let parse = |schema_ref: &[u8]| {
+            let (id, rest) = schema_ref.split_first_chunk()?;
             let (version, rest) = rest.split_first_chunk()?;
             let (checksum, subject) = rest.split_first_chunk()?;
             Some(Self {

@@ -36,14 +36,14 @@ enum TemplateUse {
 
 /// The facts that tell a field's name from other text.
 #[derive(Clone, Copy)]
-struct SlipContext<'a> {
+struct LintContext<'a> {
     usage: TemplateUse,
     columns: &'a [&'a str],
     /// Whether the template is invalid as it stands. Then no text in it is deliberate.
     is_refused: bool,
 }
 
-impl SlipContext<'_> {
+impl LintContext<'_> {
     fn is_field(&self, name: &str) -> bool {
         let path = Vec::from_iter(name.split('.').map(str::to_owned));
         let is_column = |name: &str| {
@@ -86,7 +86,7 @@ impl WrittenTemplate {
     }
 
     /// The warning with its remedy; `None` if the template looks right.
-    pub(crate) fn describe_slip(&self, columns: &[&str]) -> Option<String> {
+    pub(crate) fn describe_lint(&self, columns: &[&str]) -> Option<String> {
         let (cause, remedy) = self.find_cause_and_remedy(columns, false)?;
         Some(format!("{cause}. Remedy: {remedy}"))
     }
@@ -106,7 +106,7 @@ impl WrittenTemplate {
     }
 
     fn find_cause_and_remedy(&self, columns: &[&str], is_refused: bool) -> Option<(String, String)> {
-        let context = SlipContext {
+        let context = LintContext {
             usage: self.usage(),
             columns,
             is_refused,

@@ -1,7 +1,7 @@
 //! Decides whether a refill needs an operator, and predicts that for a later gap. This module does no I/O.
 //!
 //! Without an operator, each row that a refill sends must be an event of the gap or a repeat, and each key must get its
-//! events in their order and end with the newest. Whatever the facts cannot show is a doubt, and any doubt halts.
+//! events in their order and end with the newest. Whatever the facts cannot show is a risk, and any doubt halts.
 
 use std::time::Duration;
 
@@ -21,7 +21,7 @@ pub struct OutboxTraits {
     /// Whether a counter, or columns that the file names, give the order of its rows.
     pub has_known_order: bool,
     /// Why even that order may be wrong.
-    pub order_flaw: Option<Diagnosis>,
+    pub order_ambiguity: Option<Diagnosis>,
     /// Whether the server itself deletes its old rows.
     pub expires: bool,
 }
@@ -53,7 +53,7 @@ pub struct RowsToRefill {
 }
 
 /// The reasons that hold for every outbox and every gap.
-pub(crate) fn doubts_about_pipeline(pipeline: &Pipeline) -> Option<String> {
+pub(crate) fn risks_about_pipeline(pipeline: &Pipeline) -> Option<String> {
     if pipeline.sink.is_exactly_once() {
         Some("a refill can repeat events, in spite of `exactly_once`".to_owned())
     } else if pipeline.has_stateful_validation_rules() {
@@ -65,8 +65,8 @@ pub(crate) fn doubts_about_pipeline(pipeline: &Pipeline) -> Option<String> {
 
 impl OutboxTraits {
     /// Each doubt completes the sentence "the outbox ...".
-    fn doubts(&self) -> Vec<Diagnosis> {
-        let doubts = [
+    fn risks(&self) -> Vec<Diagnosis> {
+        let risks = [
             (!self.has_event_ids).then_some(
                 "has no id column, so repeated events get new ids. Remedy: name such a column in `columns.event_id`",
             ),
@@ -74,48 +74,53 @@ impl OutboxTraits {
                 "has a TTL index or a cap, which can delete undelivered documents. Remedy: delete old documents in another way",
             ),
         ];
-        Vec::from_iter(doubts.into_iter().flatten().map(Diagnosis::from_message))
+        Vec::from_iter(risks.into_iter().flatten().map(Diagnosis::from_message))
     }
 }
 
 impl RowsToRefill {
     /// Says what can go wrong if these rows are sent.
-    pub(crate) fn doubts(&self) -> Vec<String> {
+    pub(crate) fn risks(&self) -> Vec<String> {
         let OutboxTraits { name, words, .. } = &self.traits;
         let rows = |count| count_of(count, words.rows);
-        let mut doubts = Vec::from_iter(
+        let mut risks = Vec::from_iter(
             self.traits
-                .doubts()
+                .risks()
                 .iter()
-                .map(|doubt| format!("`{name}` {}", doubt.cause)),
+                .map(|risk| format!("`{name}` {}", risk.cause)),
         );
-        doubts.extend(self.traits.order_flaw.iter().map(|flaw| flaw.cause.clone()));
+        risks.extend(
+            self.traits
+                .order_ambiguity
+                .iter()
+                .map(|ambiguity| ambiguity.cause.clone()),
+        );
         if let count @ 1.. = self.maybe_left_out {
-            doubts.push(format!(
+            risks.push(format!(
                 "{} of `{name}` may be from before the first start or an accepted gap, so consumers can get old \
                  events that the pipeline has left out",
                 rows(count)
             ));
         }
         if let count @ 1.. = self.maybe_outdated {
-            doubts.push(format!(
+            risks.push(format!(
                 "the clean-up may have deleted the later events of {} of `{name}`, so a key can end on an old event",
                 rows(count)
             ));
         }
         if let count @ 1.. = self.marked_sent {
-            doubts.push(format!(
+            risks.push(format!(
                 "`{name}` has {} that the library has marked as sent, and such rows give no events",
                 rows(count)
             ));
         }
         if let (count @ 1.., false) = (self.keys_with_several, self.traits.has_known_order) {
-            doubts.push(format!(
+            risks.push(format!(
                 "no counter shows the order of `{name}`, so the events of {} can come in a wrong order",
                 count_of(count, "keys")
             ));
         }
-        doubts
+        risks
     }
 
     /// For example "17 rows of `shop.outbox`".
@@ -133,13 +138,13 @@ impl RowsToRefill {
 #[derive(Debug, Clone)]
 pub struct OutboxOutlook {
     pub traits: OutboxTraits,
-    /// The further doubts that only its database knows. Each completes the sentence "the outbox ...".
-    pub doubts: Vec<Diagnosis>,
+    /// The further risks that only its database knows. Each completes the sentence "the outbox ...".
+    pub risks: Vec<Diagnosis>,
 }
 
 impl OutboxOutlook {
     /// Each doubt is a sentence about "it", so that equal tables can share a line.
-    pub(crate) fn all_doubts(&self, cleanup_age: Option<Duration>) -> Vec<Diagnosis> {
+    pub(crate) fn all_risks(&self, cleanup_age: Option<Duration>) -> Vec<Diagnosis> {
         let unordered = (!self.traits.has_known_order).then(|| Diagnosis {
             cause: format!("has no counter that shows the order of its {}", self.traits.words.rows),
             remedy: Some(self.traits.words.how_to_order.to_owned()),
@@ -152,12 +157,12 @@ impl OutboxOutlook {
             )),
         });
         let own = [unordered, early].into_iter().flatten();
-        let all = own.chain(self.traits.doubts()).chain(self.doubts.clone());
-        let all = all.map(|doubt| Diagnosis {
-            cause: format!("it {}", doubt.cause),
-            ..doubt
+        let all = own.chain(self.traits.risks()).chain(self.risks.clone());
+        let all = all.map(|risk| Diagnosis {
+            cause: format!("it {}", risk.cause),
+            ..risk
         });
-        Vec::from_iter(all.chain(self.traits.order_flaw.clone()))
+        Vec::from_iter(all.chain(self.traits.order_ambiguity.clone()))
     }
 }
 
@@ -179,7 +184,7 @@ pub struct TableEvidence<'a> {
 }
 
 impl TableEvidence<'_> {
-    pub fn doubt(&self) -> Option<Diagnosis> {
+    pub fn risk(&self) -> Option<Diagnosis> {
         let knows_read_rows =
             self.has_server_time && !self.has_had_past_times || self.has_counter_key && self.has_read_key;
         let column = self.time_column;
@@ -239,7 +244,7 @@ mod tests {
                 },
                 has_event_ids: true,
                 has_known_order: true,
-                order_flaw: None,
+                order_ambiguity: None,
                 expires: false,
             },
             order: "id".to_owned(),
@@ -253,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn each_fact_that_can_do_harm_is_one_doubt() {
+    fn each_fact_that_can_do_harm_is_one_risk() {
         type Edit = fn(&mut RowsToRefill);
         let cases: [(Edit, Option<&str>); 9] = [
             (|_| {}, None),
@@ -275,9 +280,9 @@ mod tests {
         for (edit, expected) in cases {
             let mut rows = harmless();
             edit(&mut rows);
-            match (&rows.doubts()[..], expected) {
+            match (&rows.risks()[..], expected) {
                 ([], None) => {}
-                ([doubt], Some(text)) if doubt.contains(text) => {}
+                ([risk], Some(text)) if risk.contains(text) => {}
                 (found, _) => panic!("{found:?}, expected {expected:?}"),
             }
         }
@@ -319,9 +324,9 @@ mod tests {
                 ..TableEvidence::default()
             };
             edit(&mut table);
-            match (table.doubt(), expected) {
+            match (table.risk(), expected) {
                 (None, None) => {}
-                (Some(doubt), Some(text)) if doubt.cause.contains(text) => {}
+                (Some(risk), Some(text)) if risk.cause.contains(text) => {}
                 (found, _) => panic!("{found:?}, expected {expected:?}"),
             }
         }

@@ -1,4 +1,4 @@
-//! The advice that tailpost adds about the flags that an error offers as a way out.
+//! The advice that tailpost adds about the flags that an error offers as a remedy.
 
 use std::sync::PoisonError;
 
@@ -7,14 +7,14 @@ use tailpost_core::report::error_text::error_chain;
 
 use super::recovery_flag::RecoveryFlagHistory;
 use super::{PipelineIdentity, StartContext};
-use crate::error::WaysOut;
+use crate::error::Remedies;
 use crate::{RecoveryAction, SourceError};
 
 impl PipelineIdentity {
     /// Adds advice about the flags in the error's remedy. If this start has used up or ignored such a flag, the error names
     /// the value that will work.
-    pub fn explain_ways_out(&self, error: SourceError) -> SourceError {
-        let offered = &error.ways_out();
+    pub fn explain_remedies(&self, error: SourceError) -> SourceError {
+        let offered = &error.remedies();
         let Some(context) = self.role.context() else {
             return point_to_check(error, offered);
         };
@@ -58,8 +58,8 @@ impl PipelineIdentity {
     }
 }
 
-/// A command beside the pipeline does not know which way out loses nothing.
-fn point_to_check(error: SourceError, offered: &WaysOut) -> SourceError {
+/// A command beside the pipeline does not know which remedy loses nothing.
+fn point_to_check(error: SourceError, offered: &Remedies) -> SourceError {
     if offered.preferred_flag().is_none() || error.recovery_action() != RecoveryAction::Halt {
         return error;
     }
@@ -77,11 +77,11 @@ fn point_to_check(error: SourceError, offered: &WaysOut) -> SourceError {
 }
 
 /// Tells the operator how the `offered` flags of a halt affect the pipeline's rows.
-fn add_backfill_and_replay_hints(context: &StartContext, error: SourceError, offered: &WaysOut) -> SourceError {
+fn add_backfill_and_replay_hints(context: &StartContext, error: SourceError, offered: &Remedies) -> SourceError {
     if error.recovery_action() != RecoveryAction::Halt || error.fault().has_whole_remedy {
         return error;
     }
-    let pipeline = &context.marks.pipeline;
+    let pipeline = &context.traces.pipeline;
     let mut hints = String::new();
     if offered.offers(RecoveryFlag::FromSlot) && pipeline.backfill.is_some() {
         hints +=

@@ -1,23 +1,23 @@
-//! Finds marks in the state folder.
+//! Finds traces in the state folder.
 
 use std::path::Path;
 use std::{fs, io};
 
-use super::{EarlierRunMark, EarlierRunSearch, FoundMarks, MarkOrigin};
+use super::{EarlierRunSearch, EarlierRunTrace, FoundTraces, TraceOrigin};
 use crate::checkpoints::Document;
 use crate::state_files::{StateFileKind, pipeline_of_settled_file};
 
 /// A larger file is something else than a checkpoint.
 const MAX_BYTES: u64 = 16 << 20;
 
-pub(super) fn find_earlier_runs_in_state_folder(search: &EarlierRunSearch, marks: &mut FoundMarks) {
+pub(super) fn find_earlier_runs_in_state_folder(search: &EarlierRunSearch, traces: &mut FoundTraces) {
     let (pipeline, folder) = (&search.pipeline, &search.state_dir);
     let entries = match fs::read_dir(folder) {
         Ok(entries) => entries,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return,
         Err(error) => {
             let line = format!("the state folder `{}`: {error}", folder.display());
-            return marks.unread.push(line);
+            return traces.unread.push(line);
         }
     };
     for path in entries.flatten().map(|entry| entry.path()) {
@@ -31,14 +31,14 @@ pub(super) fn find_earlier_runs_in_state_folder(search: &EarlierRunSearch, marks
         let shows_run_of = checkpoint_of
             .or(pipeline_of_settled_file(file_name))
             .or(StateFileKind::StoodBy.pipeline_of(file_name));
-        let place = MarkOrigin::File(path.clone());
+        let place = TraceOrigin::File(path.clone());
         match checkpoint_of.and_then(|_| try_read_checkpoint(&path)) {
-            Some(document) => marks
+            Some(document) => traces
                 .found
-                .push(EarlierRunMark::from_checkpoint(document, place, pipeline)),
+                .push(EarlierRunTrace::from_checkpoint(document, place, pipeline)),
             // A damaged copy still shows a run. The audit log writes `settled` only after an event.
             None if shows_run_of == Some(pipeline.name.as_str()) => {
-                marks.found.push(EarlierRunMark::without_checkpoint(pipeline, place));
+                traces.found.push(EarlierRunTrace::without_checkpoint(pipeline, place));
             }
             None => {}
         }

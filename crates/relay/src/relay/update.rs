@@ -56,7 +56,7 @@ pub(super) struct SkippedEvent<'a> {
     pub(super) reason: SkipReason,
     pub(super) at: &'a EventPosition,
     pub(super) commit_time_us: i64,
-    pub(super) about: Option<&'a EventMetadata>,
+    pub(super) metadata: Option<&'a EventMetadata>,
     /// The record that the sink rejected; `None` if the event never became a record.
     pub(super) record: Option<&'a Record>,
     pub(super) attempts: u32,
@@ -65,7 +65,7 @@ pub(super) struct SkippedEvent<'a> {
 
 pub(super) struct RefusedRecord<'a> {
     pub(super) seq: Seq,
-    pub(super) fate: RecordOutcome,
+    pub(super) outcome: RecordOutcome,
     /// The dead letter that replaces the record; `None` if the event is skipped.
     pub(super) dead_letter: Option<&'a DeadLetter>,
     pub(super) attempts: u32,
@@ -73,7 +73,7 @@ pub(super) struct RefusedRecord<'a> {
 }
 
 pub(super) struct ReachedPoint<'a> {
-    /// The progress that has passed the gates since the last news of this kind.
+    /// The progress that has passed the gates since the last update of this kind.
     pub(super) progress: &'a WatermarkProgress,
     pub(super) window: &'a InFlightWindow,
     /// Number of entries that the gates have not written yet.

@@ -1,4 +1,4 @@
-//! Sends a doubtful record alone, through a second producer.
+//! Sends a suspect record alone, through a second producer.
 //!
 //! A refusal would stop the main producer and end the session. Here it concerns only the record. The order holds because
 //! all earlier records are acknowledged first, and later records wait for the answer.
@@ -17,14 +17,14 @@ use super::producer::{ProducerSettings, SharedProducer};
 use super::reports::DeliveryReportQueue;
 use super::size::single_record_batch_bytes;
 
-/// The doubtful record that `send` handed back.
-pub(crate) struct TrialSend {
+/// The suspect record that `send` handed back.
+pub(crate) struct ProbeSend {
     pub(crate) record: Record,
-    pub(crate) stage: TrialStage,
+    pub(crate) stage: ProbeStage,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum TrialStage {
+pub(crate) enum ProbeStage {
     AwaitsEarlierRecords,
     InFlight,
     /// The topic has the record. It is acknowledged when the relay offers it again.
@@ -98,40 +98,40 @@ impl SuspectRecordProducer {
 }
 
 impl KafkaSink {
-    /// Sends the doubtful record, if there is one, and waits for the broker's answer. Cancel safe.
+    /// Sends the suspect record, if there is one, and waits for the broker's answer. Cancel safe.
     ///
     /// # Errors
     /// A fault of the record if the broker refuses it. Any other error ends the session.
     pub(crate) async fn send_suspect_record_alone(&mut self) -> Result<(), SinkError> {
         let result = self.send_suspect_and_await_answer().await;
-        self.trial.take_if(|_| result.is_err());
+        self.probe.take_if(|_| result.is_err());
         result
     }
 
     async fn send_suspect_and_await_answer(&mut self) -> Result<(), SinkError> {
-        if self.trial.is_none() {
+        if self.probe.is_none() {
             return Ok(());
         }
-        if self.trial_producer.is_none() {
-            self.trial_producer = Some(SuspectRecordProducer::new(self)?);
+        if self.probe_producer.is_none() {
+            self.probe_producer = Some(SuspectRecordProducer::new(self)?);
         }
         self.wait_for_in_flight_count_below(1).await;
-        let (Some(trial), Some(second)) = (&mut self.trial, &self.trial_producer) else {
+        let (Some(probe), Some(second)) = (&mut self.probe, &self.probe_producer) else {
             return Ok(());
         };
-        if trial.stage == TrialStage::AwaitsEarlierRecords {
+        if probe.stage == ProbeStage::AwaitsEarlierRecords {
             self.producer.context().check_no_record_failed()?;
             second
                 .producer
                 .context()
                 .copy_state_from_old_producer(self.producer.context());
-            second.send(&trial.record)?;
-            trial.stage = TrialStage::InFlight;
+            second.send(&probe.record)?;
+            probe.stage = ProbeStage::InFlight;
         }
         self.reports
             .await_while_handling_reports(second.wait_for_answer())
             .await?;
-        trial.stage = TrialStage::Written;
+        probe.stage = ProbeStage::Written;
         Ok(())
     }
 }

@@ -53,9 +53,9 @@ impl DummyValuePattern {
         field: &ConfigField<'_>,
         read: &mut ReadAttempt<'_>,
     ) -> ReadResult<()> {
-        reader.stand_in = Some(self.clone());
+        reader.dummy_value = Some(self.clone());
         let result = read(reader, field);
-        reader.stand_in = None;
+        reader.dummy_value = None;
         result
     }
 
@@ -77,7 +77,7 @@ impl DummyValuePattern {
 type ReadAttempt<'a> = dyn FnMut(&mut ConfigReader<'_>, &ConfigField<'_>) -> ReadResult<()> + 'a;
 
 impl TypeDescription {
-    /// Returns `None` if the value needs no stand-in, may have none, or accepts none.
+    /// Returns `None` if the value needs no dummy value, may have none, or accepts none.
     pub(super) fn read_with_dummy_if_unresolved(
         &self,
         reader: &mut ConfigReader<'_>,
@@ -87,18 +87,18 @@ impl TypeDescription {
         let NodeValue::Text(source) = &field.node.value else {
             return None;
         };
-        if reader.stand_in.is_some() || !reader.environment.allows_dummy_value(&field.path) {
+        if reader.dummy_value.is_some() || !reader.environment.allows_dummy_value(&field.path) {
             return None;
         }
         let missing = self.first_missing_placeholder(reader, source)?;
         let whole = self
-            .stand_in
+            .dummy_value
             .clone()
             .or_else(|| DummyValuePattern::for_type(&self.takes));
         let parts =
             [DummyValuePattern::WORD, DummyValuePattern::NUMBER].map(|pattern| DummyValuePattern(pattern.to_owned()));
         let mut candidates = whole.iter().filter(|_| source.starts_with(&missing)).chain(&parts);
-        if candidates.any(|stand_in| stand_in.read_with_dummy_or_roll_back(reader, field, read)) {
+        if candidates.any(|dummy_value| dummy_value.read_with_dummy_or_roll_back(reader, field, read)) {
             return Some(Ok(()));
         }
         if self.takes == ValueDescription::Template {
@@ -138,12 +138,12 @@ impl TypeDescription {
 }
 
 impl ConfigReader<'_> {
-    /// Returns the value of a placeholder for a variable or a file, or else the stand-in that is being tried.
+    /// Returns the value of a placeholder for a variable or a file, or else the dummy value that is being tried.
     pub(crate) fn resolve_placeholder_or_dummy(&mut self, field: &ConfigField<'_>, asked: &str) -> ReadResult<String> {
-        match (resolve_placeholder(asked, self.environment), &self.stand_in) {
+        match (resolve_placeholder(asked, self.environment), &self.dummy_value) {
             (Ok(value), _) => Ok(value),
-            (Err(problem), Some(stand_in)) if problem.is_missing_variable_or_file() => {
-                let (text, shown) = (stand_in.dummy_text_for(asked), shorten_to_one_line(asked));
+            (Err(problem), Some(dummy_value)) if problem.is_missing_variable_or_file() => {
+                let (text, shown) = (dummy_value.dummy_text_for(asked), shorten_to_one_line(asked));
                 self.add_warning(field, format!("not checked: `${{{shown}}}` has no value here"));
                 Ok(text)
             }

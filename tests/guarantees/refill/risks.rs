@@ -10,11 +10,11 @@ const LEFT_OUT: &str = "may be from before the first start";
 
 /// Checks that `check` and a start both name the doubt, and that the topic still has this many records.
 #[track_caller]
-fn assert_waits_for_operator(bed: &Bed, relay: &mut Relay, doubt: &str, records: usize) {
+fn assert_waits_for_operator(bed: &Bed, relay: &mut Relay, risk: &str, records: usize) {
     let texts = [
         "A refill would send",
         "Only an operator",
-        doubt,
+        risk,
         "start once with --refill",
     ];
     relay.checked(1, &texts);

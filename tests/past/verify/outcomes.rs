@@ -29,7 +29,7 @@ fn verify_lists_each_event_of_an_aggregate_as_found_skipped_dead_lettered_or_wai
         let counts = [("found", 1), ("skipped", 1), ("dead_letter", 1), ("waiting", 1)];
         let report = verify(&relay, &["--where", "aggregate_id=42", "--from", from], 4, &counts);
         assert_eq!(
-            counts.map(|(fate, _)| listed(&report, fate, "id")[0]),
+            counts.map(|(outcome, _)| listed(&report, outcome, "id")[0]),
             ["sent", "draft", "poison", "late"]
         );
         assert_eq!(listed(&report, "skipped", "reason"), ["by the filter `no-drafts`"]);

@@ -1,4 +1,4 @@
-//! Finds marks in the stores that a pipeline file can reach: checkpoints from before a change of the file, and dead letters.
+//! Finds traces in the stores that a pipeline file can reach: checkpoints from before a change of the file, and dead letters.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use tailpost_config::{
 use tailpost_core::report::error_text::error_chain;
 use tokio::time::timeout;
 
-use super::{EarlierRunMark, FoundMarks, MarkOrigin};
+use super::{EarlierRunTrace, FoundTraces, TraceOrigin};
 use crate::checkpoints::{Document, kafka};
 use crate::dead_letters::{DeadLetterCounter, DeadLetterLocation};
 use crate::shared::SharedStoreClient;
@@ -31,26 +31,26 @@ enum SearchedStore {
     DeadLetters,
 }
 
-pub(super) async fn find_earlier_runs_in_stores(pipeline: &Pipeline, state_dir: &Path) -> FoundMarks {
+pub(super) async fn find_earlier_runs_in_stores(pipeline: &Pipeline, state_dir: &Path) -> FoundTraces {
     let stores = stores_to_search(pipeline);
     let searches = stores.iter().map(|store| {
-        let search = Box::pin(store.read_earlier_run_marks(pipeline, state_dir));
+        let search = Box::pin(store.read_earlier_run_traces(pipeline, state_dir));
         timeout(SEARCH_TIMEOUT, search)
     });
-    let mut marks = FoundMarks::default();
+    let mut traces = FoundTraces::default();
     for (store, result) in stores.iter().zip(join_all(searches).await) {
         match (
             result.unwrap_or_else(|_| Err(format!("no answer within {SEARCH_TIMEOUT:?}"))),
             store,
         ) {
-            (Ok(found), _) => marks.found.extend(found),
+            (Ok(found), _) => traces.found.extend(found),
             (Err(_), SearchedStore::SourceTable(_)) => {}
-            (Err(reason), _) => marks
+            (Err(reason), _) => traces
                 .unread
                 .push(format!("{}: {reason}", store.describe_location(pipeline, state_dir))),
         }
     }
-    marks
+    traces
 }
 
 /// Each store that `spec.checkpoint` could name with the file's servers and the default names.
@@ -94,22 +94,22 @@ fn stores_to_search(pipeline: &Pipeline) -> Vec<SearchedStore> {
 }
 
 impl SearchedStore {
-    fn describe_location(&self, pipeline: &Pipeline, state_dir: &Path) -> MarkOrigin {
-        MarkOrigin::Server(match self {
+    fn describe_location(&self, pipeline: &Pipeline, state_dir: &Path) -> TraceOrigin {
+        TraceOrigin::Server(match self {
             Self::Topic(_, topic) => format!("Kafka topic `{topic}`"),
             Self::Shared(place) | Self::SourceTable(place) | Self::Own(place) => place.to_string(),
             Self::DeadLetters => match DeadLetterLocation::from_pipeline(pipeline, state_dir) {
-                Some(DeadLetterLocation::File(file)) => return MarkOrigin::File(file.path),
+                Some(DeadLetterLocation::File(file)) => return TraceOrigin::File(file.path),
                 _ => "the store of dead letters".to_owned(),
             },
         })
     }
 
-    async fn read_earlier_run_marks(
+    async fn read_earlier_run_traces(
         &self,
         pipeline: &Pipeline,
         state_dir: &Path,
-    ) -> Result<Vec<EarlierRunMark>, String> {
+    ) -> Result<Vec<EarlierRunTrace>, String> {
         let place = self.describe_location(pipeline, state_dir);
         let documents = match self {
             Self::Topic(cluster, topic) => {
@@ -133,12 +133,12 @@ impl SearchedStore {
             Self::DeadLetters => {
                 let has_some = has_dead_letters(pipeline, state_dir).await?;
                 return Ok(Vec::from_iter(
-                    has_some.then(|| EarlierRunMark::without_checkpoint(pipeline, place)),
+                    has_some.then(|| EarlierRunTrace::without_checkpoint(pipeline, place)),
                 ));
             }
         };
-        let mark = |document| EarlierRunMark::from_checkpoint(document, place.clone(), pipeline);
-        Ok(documents.into_iter().map(mark).collect())
+        let trace = |document| EarlierRunTrace::from_checkpoint(document, place.clone(), pipeline);
+        Ok(documents.into_iter().map(trace).collect())
     }
 }
 

@@ -3,7 +3,7 @@
 use super::*;
 
 #[test]
-fn a_slip_in_a_valid_template_is_one_note_with_the_corrected_text() {
+fn a_lint_in_a_valid_template_is_one_note_with_the_corrected_text() {
     for (text, corrected) in [
         (processor_with("key: aggregate_id"), "${aggregate_id}"),
         (

@@ -1,7 +1,7 @@
 //! Parses a `payload_template` with sample values, and searches for a small change that makes it JSON.
 
 use super::placeholders::{leading_path, next_piece};
-use super::{SlipContext, is_false_space};
+use super::{LintContext, is_false_space};
 use crate::syntax::placeholder::{TextSegment, split_into_segments};
 use crate::syntax::template::{FieldConversion, ROW_ORIGIN_FIELDS, Template, TemplatePart};
 
@@ -101,7 +101,7 @@ fn gives_json(text: &str) -> bool {
     render_sample(text).is_some_and(|sample| is_json_or_json_lines(&sample))
 }
 
-pub(super) fn repair(text: &str, context: SlipContext<'_>) -> Option<String> {
+pub(super) fn repair(text: &str, context: LintContext<'_>) -> Option<String> {
     let mut text = text.trim().trim_matches('\'').to_owned();
     if text.len() > MAX_REPAIRED_BYTES {
         return None;
@@ -124,7 +124,7 @@ pub(super) fn repair(text: &str, context: SlipContext<'_>) -> Option<String> {
 }
 
 /// Gives each name and value the quotes that it needs, and drops a comma before a closing bracket.
-fn correct_quotes(mut rest: &str, context: SlipContext<'_>) -> String {
+fn correct_quotes(mut rest: &str, context: LintContext<'_>) -> String {
     let mut out = String::new();
     while !rest.is_empty() {
         if let Some((content, after)) = split_off_string(rest) {

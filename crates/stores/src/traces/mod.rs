@@ -26,34 +26,34 @@ use crate::checkpoints::{CheckpointError, Document};
 
 /// A trace that a pipeline has left.
 #[derive(Debug, Clone)]
-pub struct EarlierRunMark {
+pub struct EarlierRunTrace {
     pub pipeline: String,
-    pub place: MarkOrigin,
+    pub place: TraceOrigin,
     pub read_by: Option<Arc<ReaderIdentity>>,
-    /// `None` if the mark only shows that the pipeline has run.
-    pub checkpoint: Option<MarkedCheckpoint>,
+    /// `None` if the trace only shows that the pipeline has run.
+    pub checkpoint: Option<TracedCheckpoint>,
 }
 
 /// A checkpoint that is not where the pipeline file expects it.
 #[derive(Debug, Clone)]
-pub struct MarkedCheckpoint {
+pub struct TracedCheckpoint {
     pub source: String,
     pub position: Position,
     /// Whether the pipeline may continue from here by itself. The position can be old, so events may be sent again.
     pub can_resume: bool,
-    /// Whether the run that left the mark ended at this position.
+    /// Whether the run that left the trace ended at this position.
     pub is_final: bool,
 }
 
 #[derive(Debug, Clone)]
-pub enum MarkOrigin {
+pub enum TraceOrigin {
     /// A file in the state folder.
     File(PathBuf),
     /// A place on a server, in words.
     Server(String),
 }
 
-impl fmt::Display for MarkOrigin {
+impl fmt::Display for TraceOrigin {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::File(path) => write!(f, "`{}`", path.display()),
@@ -62,14 +62,14 @@ impl fmt::Display for MarkOrigin {
     }
 }
 
-impl EarlierRunMark {
-    fn from_checkpoint(document: Document, place: MarkOrigin, finder: &Pipeline) -> Self {
+impl EarlierRunTrace {
+    fn from_checkpoint(document: Document, place: TraceOrigin, finder: &Pipeline) -> Self {
         let can_resume = !finder.sink.is_exactly_once();
         Self {
             pipeline: document.pipeline,
             place,
             read_by: document.position.reader_identity().cloned(),
-            checkpoint: Some(MarkedCheckpoint {
+            checkpoint: Some(TracedCheckpoint {
                 source: document.source,
                 position: document.position,
                 can_resume,
@@ -78,7 +78,7 @@ impl EarlierRunMark {
         }
     }
 
-    fn without_checkpoint(pipeline: &Pipeline, place: MarkOrigin) -> Self {
+    fn without_checkpoint(pipeline: &Pipeline, place: TraceOrigin) -> Self {
         Self {
             pipeline: pipeline.name.clone(),
             place,
@@ -94,8 +94,8 @@ impl EarlierRunMark {
 
 /// The result of a search.
 #[derive(Debug, Default)]
-pub struct FoundMarks {
-    pub found: Vec<EarlierRunMark>,
+pub struct FoundTraces {
+    pub found: Vec<EarlierRunTrace>,
     /// A line for each place that could not be read.
     pub unread: Vec<String>,
 }
@@ -110,13 +110,13 @@ pub struct EarlierRunSearch {
 }
 
 impl EarlierRunSearch {
-    /// Finds the marks of all pipelines in the state folder, and in the stores that the pipeline file can reach. Changes
+    /// Finds the traces of all pipelines in the state folder, and in the stores that the pipeline file can reach. Changes
     /// nothing.
-    pub fn find_earlier_runs(&self) -> BoxFuture<'_, FoundMarks> {
+    pub fn find_earlier_runs(&self) -> BoxFuture<'_, FoundTraces> {
         Box::pin(async move {
-            let mut marks = servers::find_earlier_runs_in_stores(&self.pipeline, &self.state_dir).await;
-            folder::find_earlier_runs_in_state_folder(self, &mut marks);
-            marks
+            let mut traces = servers::find_earlier_runs_in_stores(&self.pipeline, &self.state_dir).await;
+            folder::find_earlier_runs_in_state_folder(self, &mut traces);
+            traces
         })
     }
 
