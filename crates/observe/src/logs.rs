@@ -100,7 +100,7 @@ const MOVED: &[(&str, &str)] = &[
 ];
 
 /// The place of each layer that is outside the binary's crate. A log filter names a layer without its crate, as in
-/// `tailpost::relay`.
+/// `tailpost::relay`. A part that has a place of its own comes after its layer.
 const LAYERS: &[(&str, &str)] = &[
     ("model", "tailpost_core"),
     ("config", "tailpost_config"),
@@ -109,8 +109,23 @@ const LAYERS: &[(&str, &str)] = &[
     ("encoding", "tailpost_encoding"),
     ("clients", "tailpost_clients"),
     ("stores", "tailpost_stores"),
-    ("sources", "tailpost_sources"),
-    ("sinks", "tailpost_sinks"),
+    ("sources", "tailpost_source"),
+    ("sources::backfill", "tailpost_backfill"),
+    ("sources::cleanup", "tailpost_cleanup"),
+    ("sources::database", "tailpost_factories::sources"),
+    ("sources::mongodb", "tailpost_source_mongodb"),
+    ("sources::mysql", "tailpost_source_mysql"),
+    ("sources::mysql::binlog", "tailpost_binlog::events"),
+    ("sources::mysql::rows", "tailpost_binlog::rows"),
+    ("sources::postgres", "tailpost_source_postgres"),
+    ("sources::sql", "tailpost_sql"),
+    ("sinks", "tailpost_sink"),
+    ("sinks::any", "tailpost_factories::sinks"),
+    ("sinks::http", "tailpost_sink_http"),
+    ("sinks::kafka", "tailpost_sink_kafka"),
+    ("sinks::lines", "tailpost_sink_file"),
+    ("sinks::queues", "tailpost_sink_queues"),
+    ("sinks::read_back", "tailpost_readers::read_back"),
     ("processors", "tailpost_processors"),
     ("relay", "tailpost_relay::relay"),
     ("supervisor", "tailpost_relay::supervisor"),
@@ -160,19 +175,25 @@ pub fn start(format: LogFormat) {
     };
 }
 
-/// Rewrites each directive for a layer, so that it names the layer's crate.
+/// Rewrites each directive for a layer, so that it names the crates of the layer and of its parts.
 fn name_crates(filter: &str) -> String {
-    let rewrite = |directive: &str| {
-        let path = directive.trim().strip_prefix("tailpost::")?;
-        let (layer, rest) = path.split_at(path.find([':', '=', '[']).unwrap_or(path.len()));
-        let (_, place) = LAYERS.iter().find(|(name, _)| *name == layer)?;
-        Some(format!("{place}{rest}"))
-    };
-    let directives: Vec<String> = filter
-        .split(',')
-        .map(|directive| rewrite(directive).unwrap_or_else(|| directive.to_owned()))
-        .collect();
-    directives.join(",")
+    let mut directives = Vec::new();
+    for directive in filter.split(',') {
+        let path = directive.trim().strip_prefix("tailpost::").unwrap_or_default();
+        let (module, rest) = path.split_at(path.find(['=', '[']).unwrap_or(path.len()));
+        let own = LAYERS
+            .iter()
+            .rev()
+            .find_map(|(name, place)| strip_module_prefix(module, name).map(|below| format!("{place}{below}{rest}")));
+        directives.push((module.len(), own.unwrap_or_else(|| directive.to_owned())));
+        let parts = LAYERS
+            .iter()
+            .filter(|(name, _)| strip_module_prefix(name, module).is_some_and(|below| !below.is_empty()));
+        directives.extend(parts.map(|(_, place)| (module.len(), format!("{place}{rest}"))));
+    }
+    // The last directive for a module wins, so the one that named it most exactly must come last.
+    directives.sort_by_key(|(exactness, _)| *exactness);
+    Vec::from_iter(directives.into_iter().map(|(_, directive)| directive)).join(",")
 }
 
 /// Adds a directive with the present name for each directive that names a module by an earlier one.
@@ -215,9 +236,36 @@ mod tests {
         for (filter, module, is_enabled) in [
             ("tailpost=trace", module_path!(), true),
             ("tailpost::observe::logs", module_path!(), true),
-            ("warn, tailpost::sources=trace", "tailpost_sources::postgres", true),
-            ("tailpost::source=trace", "tailpost_sources::mysql", true),
-            ("tailpost::sources=trace", "tailpost_sinks::kafka", false),
+            (
+                "warn, tailpost::sources=trace",
+                "tailpost_source_postgres::stream",
+                true,
+            ),
+            ("tailpost::sources=trace", "tailpost_backfill::row_sender", true),
+            (
+                "tailpost::sources=trace",
+                "tailpost_factories::sources::dev_source",
+                true,
+            ),
+            (
+                "tailpost::sources::mysql::stream=trace",
+                "tailpost_source_mysql::stream",
+                true,
+            ),
+            ("tailpost::sources::mysql=trace", "tailpost_source_postgres", false),
+            (
+                "tailpost::sinks::kafka=off,tailpost::sinks=trace",
+                "tailpost_sink_kafka",
+                false,
+            ),
+            (
+                "tailpost::sinks::kafka=off,tailpost::sinks=trace",
+                "tailpost_sink_http",
+                true,
+            ),
+            ("tailpost::relay=trace", "tailpost_relay::supervisor::saver", true),
+            ("tailpost::source=trace", "tailpost_source_mysql", true),
+            ("tailpost::sources=trace", "tailpost_sink_kafka", false),
             ("tailpost=trace,tailpost::stores=off", "tailpost_stores::audit", false),
             ("tailpost::cli=trace", "tailpost::cli::run", true),
         ] {

@@ -212,7 +212,7 @@ pub fn parse_error_fields(mut fields: backend::ErrorFields<'_>) -> Result<Postgr
 pub fn log_notice(notice: &PostgresServerError) {
     // A log filter for the sources includes this line.
     tracing::info!(
-        target: "tailpost_sources::postgres",
+        target: "tailpost_source_postgres",
         severity = notice.severity,
         code = notice.code,
         message = notice.message,
