@@ -1,17 +1,30 @@
 //! Checks the rules on imports that the crates' dependencies cannot express. Tests may import from anywhere.
 
+use std::fs;
 use std::sync::LazyLock;
 
 use regex::Regex;
 
-use super::tree::product_files;
+use super::tree::{ROOT, product_files};
 
 /// Only these paths may choose by the kind of source, or call one source's own module.
-const KNOW_SOURCES: [&str; 4] = ["crates/sources/", "crates/config/", "crates/convert/", "src/cli/demo/"];
+const KNOW_SOURCES: [&str; 5] = [
+    "crates/factories/src/sources/mod.rs",
+    "crates/source-",
+    "crates/config/",
+    "crates/convert/",
+    "src/cli/demo/",
+];
 
 /// These paths may also choose by the kind of a position. They write it in a database's own format, or name a database's
 /// own setting in a remedy.
-const KNOW_POSITIONS: [&str; 4] = [
+const KNOW_POSITIONS: [&str; 10] = [
+    "crates/backfill/",
+    "crates/cleanup/",
+    "crates/factories/src/sources/",
+    "crates/readers/src/test_log/",
+    "crates/source/",
+    "crates/sql/",
     "crates/core/src/position/",
     "crates/processors/src/dead_letter/event_position.rs",
     "crates/processors/src/envelope/change/",
@@ -19,48 +32,43 @@ const KNOW_POSITIONS: [&str; 4] = [
 ];
 
 static ONE_SOURCE: LazyLock<Regex> = LazyLock::new(|| {
-    Regex::new(r"\bSourceConfig::(Postgres|Mysql|Mongodb)\b|[^\x22]tailpost_sources::(\{.*)?\b(postgres|mysql)\b")
-        .unwrap()
+    Regex::new(r"\bSourceConfig::(Postgres|Mysql|Mongodb)\b|[^\x22]tailpost_source_\w+|\bas_mongodb\(").unwrap()
 });
 static ONE_POSITION: LazyLock<Regex> =
     LazyLock::new(|| Regex::new(r"(Position|DatabaseKind)::(Postgres|Mysql|Mariadb)").unwrap());
-static NAMED_SOURCE: LazyLock<Regex> = LazyLock::new(|| {
-    Regex::new(r"\b(?:crate|super)::(?:\{[^}]*)?\b(postgres|mysql|mongodb)\b|SourceConfig::(\w+)\(|\bas_(mongodb)\(")
-        .unwrap()
-});
-static CHOICE_OF_SOURCE: LazyLock<Regex> =
-    LazyLock::new(|| Regex::new(r"\b(?:crate|super)::(?:\{[^}]*)?\bdatabase\b").unwrap());
+static NAMED_SOURCE: LazyLock<Regex> =
+    LazyLock::new(|| Regex::new(r"\btailpost_source_(\w+)|SourceConfig::(\w+)\(|\bas_(mongodb)\(").unwrap());
 
-/// In `sources`, only one file names the sources, and only the modules at the top use that file.
-fn breaks_source_contract(file: &str, line: &str) -> bool {
-    let Some(path) = file
-        .strip_prefix("crates/sources/src/")
-        .filter(|path| *path != "database/mod.rs")
+/// A source's crate names no other source.
+fn names_other_source(file: &str, line: &str) -> bool {
+    let Some((own, _)) = file
+        .strip_prefix("crates/source-")
+        .and_then(|path| path.split_once('/'))
     else {
         return false;
     };
-    let folder = path.split('/').next().unwrap_or_default();
     let mut named = NAMED_SOURCE
         .captures_iter(line)
         .filter_map(|found| found.iter().flatten().last());
-    named.any(|source| !source.as_str().eq_ignore_ascii_case(folder))
-        || CHOICE_OF_SOURCE.is_match(line) && !["database", "test_log"].contains(&folder)
+    named.any(|source| !source.as_str().eq_ignore_ascii_case(own))
 }
 
 /// Returns a line for each forbidden import in one file.
 fn violations(file: &str, code: &str) -> Vec<String> {
     let [knows_sources, knows_positions] =
-        [KNOW_SOURCES, KNOW_POSITIONS].map(|paths| paths.iter().any(|path| file.starts_with(path)));
+        [&KNOW_SOURCES[..], &KNOW_POSITIONS].map(|paths| paths.iter().any(|path| file.starts_with(path)));
     let mut found = Vec::new();
     for (number, line) in (1..)
         .zip(code.lines())
         .filter(|(_, line)| !line.trim_start().starts_with("//"))
     {
         if !knows_sources && (ONE_SOURCE.is_match(line) || (!knows_positions && ONE_POSITION.is_match(line))) {
-            found.push(format!("{file}:{number}: names one database; call `sources::database`"));
+            found.push(format!(
+                "{file}:{number}: names one database; call `factories::sources`"
+            ));
         }
-        if breaks_source_contract(file, line) {
-            found.push(format!("{file}:{number}: reaches a source; use a trait of `contract`"));
+        if names_other_source(file, line) {
+            found.push(format!("{file}:{number}: names another source"));
         }
     }
     found
@@ -80,34 +88,60 @@ fn database_specific_code_outside_the_sources_is_a_violation() {
     for text in [
         "SourceConfig::Mysql(_) => true,",
         "matches!(position, LogPosition::Mysql(_))",
-        "use tailpost_sources::{LogEnd, mysql};",
-        "let end = tailpost_sources::postgres::log_end();",
+        "use tailpost_source_mysql::MysqlSource;",
+        "let end = tailpost_source_postgres::log_end();",
     ] {
         assert_eq!(
             violations("src/cli/check.rs", text),
-            ["src/cli/check.rs:1: names one database; call `sources::database`"]
+            ["src/cli/check.rs:1: names one database; call `factories::sources`"]
         );
-        assert!(violations("crates/sources/src/database/mod.rs", text).is_empty());
+        assert!(violations("crates/factories/src/sources/mod.rs", text).is_empty());
     }
 }
 
 #[test]
 fn only_a_source_itself_and_the_one_match_may_name_that_source() {
     for text in [
-        "use crate::mongodb::MongodbServer;",
-        "use super::{SourceError, mongodb};",
+        "use tailpost_source_mongodb::MongodbSource;",
+        "use tailpost_source_mongodb as mongodb;",
         "SourceConfig::Mongodb(config) => config,",
         "if source.as_mongodb().is_some() {",
     ] {
-        let found = |file| violations(&format!("crates/sources/src/{file}"), text).len();
+        let found = |file| violations(&format!("crates/{file}"), text).len();
         assert_eq!(
-            ["backfill/mod.rs", "mysql/mod.rs", "mongodb/mod.rs", "database/mod.rs"].map(found),
+            [
+                "backfill/src/lib.rs",
+                "source-mysql/src/lib.rs",
+                "source-mongodb/src/lib.rs",
+                "factories/src/sources/mod.rs"
+            ]
+            .map(found),
             [1, 1, 0, 0],
             "{text}"
         );
     }
-    assert_eq!(
-        violations("crates/sources/src/cleanup/mod.rs", "use crate::database::of;").len(),
-        1
-    );
+}
+
+/// The rows of the picture under "Layers" name each crate once, and a crate imports only crates that stand below or to its left.
+#[test]
+fn the_architecture_page_shows_the_order_of_all_crates() {
+    let page = fs::read_to_string(format!("{ROOT}/docs/architecture.md")).unwrap();
+    let picture = page.split("## Layers").nth(1).unwrap().split("```").nth(1).unwrap();
+    let rows = picture.lines().skip(1).map(|row| row.split(" | ").next().unwrap());
+    let order = Vec::from_iter(Vec::from_iter(rows).into_iter().rev().flat_map(str::split_whitespace));
+    let mut listed = 0;
+    for entry in fs::read_dir(format!("{ROOT}/crates")).unwrap() {
+        let name = entry.unwrap().file_name().into_string().unwrap();
+        let Ok(manifest) = fs::read_to_string(format!("{ROOT}/crates/{name}/Cargo.toml")) else {
+            continue;
+        };
+        let place = order.iter().position(|shown| *shown == name);
+        let below = &order[..=place.unwrap_or_else(|| panic!("the page lacks `{name}`"))];
+        for line in manifest.lines().filter_map(|line| line.strip_prefix("tailpost-")) {
+            let imported = line.split(['.', ' ']).next().unwrap();
+            assert!(below.contains(&imported), "`{name}` may not import `{imported}`");
+        }
+        listed += 1;
+    }
+    assert_eq!(order[listed..], ["src"]);
 }

@@ -1,6 +1,7 @@
 //! Checks that a crate offers only what another crate uses. The compiler finds dead code only among the other items.
 
 use std::collections::HashSet;
+use std::path::Path;
 
 use regex::Regex;
 
@@ -9,7 +10,9 @@ use super::tree::{SourceFile, rust_files};
 /// Compares only names, so it misses an unused item whose name another crate uses for something else.
 fn unused_public_names(files: &[SourceFile], crate_folder: &str) -> Vec<String> {
     let public = Regex::new("pub (?:(?:const |async )?fn|const|static) ([A-Za-z0-9_]+)").unwrap();
-    let (own, others): (Vec<_>, Vec<_>) = files.iter().partition(|file| file.path.starts_with(crate_folder));
+    let (own, others): (Vec<_>, Vec<_>) = files
+        .iter()
+        .partition(|file| Path::new(&file.path).starts_with(crate_folder));
     let mut names: HashSet<&str> = own
         .iter()
         .flat_map(|file| public.captures_iter(&file.code))

@@ -37,7 +37,7 @@ pub(super) fn product_files() -> Vec<SourceFile> {
         !file
             .path
             .split(['/', '.'])
-            .any(|part| ["tests", "bench"].contains(&part))
+            .any(|part| ["tests", "testing", "bench"].contains(&part))
     });
     for file in &mut files {
         if let Some(tests) = file.code.find("mod tests {\n") {

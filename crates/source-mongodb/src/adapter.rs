@@ -123,7 +123,7 @@ impl TemporaryReaders for MongodbSource {
         };
         SourceConfig::Mongodb(Box::new(MongodbSourceConfig {
             start,
-            ..MongodbSourceConfig::clone(&self.config)
+            ..self.config.as_ref().clone()
         }))
     }
 }

@@ -146,7 +146,7 @@ impl TemporaryReaders for MysqlSource {
                 TemporaryReaderStart::GivenStart => self.config.start.clone(),
                 _ => MysqlStart::Latest,
             },
-            ..MysqlSourceConfig::clone(&self.config)
+            ..self.config.as_ref().clone()
         }))
     }
 }

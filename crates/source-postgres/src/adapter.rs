@@ -173,7 +173,7 @@ impl TemporaryReaders for PostgresSource {
             slot: format!("tailpost_{command}_{:08x}", rand::random::<u32>()),
             create: false,
             failover: false,
-            ..PostgresSourceConfig::clone(&self.config)
+            ..self.config.as_ref().clone()
         }))
     }
 }
