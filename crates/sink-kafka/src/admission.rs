@@ -37,9 +37,10 @@ enum DeferReason {
 impl KafkaSink {
     /// Puts a copy of the record into the producer's queue, or prepares the step that must come first.
     pub(crate) fn produce(&mut self, seq: Seq, record: &mut Record) -> Result<(), ReturnReason> {
+        // An operator may have given the event up meanwhile. Its dead letter is then offered instead.
         if let Some(probe) = self.probe.take_if(|probe| probe.stage == ProbeStage::Written)
-// An operator may have given the event up meanwhile. Its dead letter is then offered instead.
-&& (&probe.record.topic, &probe.record.key, &probe.record.value) == (&record.topic, &record.key, &record.value)
+            && (&probe.record.topic, &probe.record.key, &probe.record.value)
+                == (&record.topic, &record.key, &record.value)
         {
             self.ack_record_sent_alone(seq, record);
             return Ok(());

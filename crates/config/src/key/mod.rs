@@ -1,7 +1,7 @@
-//! The types with which `file` describes each key once. A description both reads its key and documents it.
+//! The types with which `pipeline` describes each key once. A description both reads its key and documents it.
 //!
 //! - A [`ConfigValueParser`] is the type of a value, with its bounds or words: `integer(1..=1000)`.
-//! - A [`ConfigKey`] adds what happens if the key is absent: `integer(1..=1000).default(8)`.
+//! - A [`ConfigKey`] adds what happens if the key is absent: `integer(1..=1000).with_default(8)`.
 //! - A [`Section`] is a list of keys. The macro [`keys!`] declares it, and gives each key its name and text.
 //! - [`mapping`] turns a section into a value type again, so that sections can be nested.
 //!

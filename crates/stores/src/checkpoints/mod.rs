@@ -1,6 +1,6 @@
-//! Checkpoints: the saved position, and the task that saves it.
+//! The stores for a checkpoint: a file, a Kafka topic, a table, Redis or NATS. Each implements [`CheckpointStore`].
 //!
-//! The order is essential: a position is acknowledged, then saved, and only then given to the source to be confirmed.
+//! The relay's `supervisor/saver.rs` decides when to save.
 
 mod checkpoint_owner;
 mod document;
