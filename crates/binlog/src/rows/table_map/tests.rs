@@ -206,7 +206,7 @@ fn a_truncated_table_map_is_an_error_or_loses_only_optional_metadata() {
         for end in cuts(body) {
             match TableMap::parse(&body.slice(..end), flavor) {
                 Ok(cut) => assert!(end >= bare && cut.columns.len() == whole.columns.len()),
-                Err(error) => assert!(!error.to_string().is_empty()),
+                Err(error) => assert!(chain(&error).contains("is truncated"), "{}", chain(&error)),
             }
         }
     }
