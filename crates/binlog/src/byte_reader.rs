@@ -1,8 +1,6 @@
 //! Reads the bytes of a binlog event without allocating, and checks every length before it is used. Numbers are
 //! little-endian.
 
-use tailpost_clients::mysql::packet::length_encoded_int_width;
-
 /// A cursor over the bytes of a binlog event. Each read takes the field's name for error messages.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct ByteReader<'b> {
@@ -70,11 +68,12 @@ impl<'b> ByteReader<'b> {
     /// Reads MySQL's `Protocol::LengthEncodedInteger`, whose first byte is either the value or says how many bytes
     /// follow.
     pub(crate) fn read_length_encoded(&mut self, field: &'static str) -> Result<u64, ReadError> {
-        let first = self.read_u8(field)?;
-        match length_encoded_int_width(first) {
-            Some(0) => Ok(u64::from(first)),
-            Some(width) => self.read_uint(field, width),
-            None => Err(ReadError::NotALength { field, found: first }),
+        match self.read_u8(field)? {
+            0xFC => self.read_uint(field, 2),
+            0xFD => self.read_uint(field, 3),
+            0xFE => self.read_uint(field, 8),
+            found @ (0xFB | 0xFF) => Err(ReadError::NotALength { field, found }),
+            value => Ok(u64::from(value)),
         }
     }
 

@@ -177,7 +177,7 @@ pub(crate) fn read_length_encoded_int(rest: &mut &[u8]) -> Option<u64> {
 
 /// The number of bytes after the first byte of a length-encoded integer. With 0, that byte is the value. `None` if no
 /// integer begins with that byte.
-pub fn length_encoded_int_width(first: u8) -> Option<usize> {
+fn length_encoded_int_width(first: u8) -> Option<usize> {
     match first {
         0..=0xFA => Some(0),
         0xFC => Some(2),
