@@ -2,11 +2,13 @@
 //! position of that start.
 //!
 //! The rows come from a snapshot, which is always younger than that position: much younger after a restart. So the source
-//! streams as usual, but its batches are diverted to this module, which notes the rows that were inserted since the
+//! streams as usual, but its batches are diverted to this crate, which notes the rows that were inserted since the
 //! position. The backfill leaves those rows out. They come from the log afterwards, once and in commit order. The diverted
 //! stream also holds the pipeline's lock, and it confirms nothing.
 //!
 //! A refill is such a backfill after a gap in the log.
+//!
+//! Begin with [`Backfill`]. A database takes part by implementing [`Rows`].
 
 mod contract;
 pub mod cursor_cipher;

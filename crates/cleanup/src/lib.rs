@@ -3,6 +3,8 @@
 //! A row can get into a table without coming through the log, so neither its age nor the checkpoint proves that it was
 //! delivered. Each row in the stream gets a receipt, the sinks sign it, and a signed receipt becomes a stored note. The
 //! clean-up deletes the rows of those notes, and only counts the others.
+//!
+//! Begin with [`OutboxCleaner`], which runs beside the pipeline. [`ManualCleanup`] serves `tailpost cleanup`.
 
 mod delete_unpublished;
 mod kept;

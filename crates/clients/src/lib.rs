@@ -1,4 +1,6 @@
-//! Clients that several sources, sinks or stores share.
+//! Connects and authenticates to servers, for the sources, sinks and stores that share them.
+//!
+//! Each server has a module, such as [`postgres`] or [`kafka`]. Begin with [`transport`], the TCP or TLS connection below our own clients.
 
 pub mod aws;
 pub mod backoff;

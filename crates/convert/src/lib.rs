@@ -2,6 +2,8 @@
 //!
 //! The conversion works only on text: it reads no file, server or environment variable. Secrets are never copied into
 //! the pipeline file.
+//!
+//! Begin with [`debezium`].
 
 mod compare;
 pub mod debezium;

@@ -1,6 +1,28 @@
-//! The data that all layers share: events, records, positions, acknowledgements and reasons.
+//! The types that all crates share. Nothing here reads a file or a socket.
 //!
-//! Nothing here reads a file or a socket.
+//! # The way of one event
+//!
+//! An application commits an order, and in the same transaction a row in its outbox table.
+//!
+//! 1. **A source decodes the log.** Each database has an adapter, such as `PostgresSource` in `crates/source-postgres`. It turns
+//!    the row into a [`ChangeEvent`](event::ChangeEvent), which looks the same for every database. The event holds a
+//!    [`Change`](event::Change): here a [`RowChange`](event::RowChange), and for `pg_logical_emit_message` a
+//!    [`LogMessage`](event::LogMessage). The source hands events over in a [`LogBatch`](batch::LogBatch), with the
+//!    [`Position`](position::Position) at which to resume after them.
+//! 2. **A processor makes a record.** `OutboxProcessor` in `crates/processors` reads the row's columns, and builds a
+//!    [`Record`](record::Record) with a topic, a key, a value and headers. An event without a record is counted under a
+//!    [`SkipReason`](skip::SkipReason), becomes a [`DeadLetter`](dead_letter::DeadLetter), or halts the pipeline.
+//! 3. **A sink sends the record.** The loop in `crates/relay` numbers the record with a [`Seq`](acks::Seq), and gives it to a
+//!    `Sink`, such as `KafkaSink` in `crates/sink-kafka`. When the target has stored the record, the sink reports that number to
+//!    [`Acks`](acks::Acks). Otherwise it retries, or reports a [`DeliveryError`](delivery::DeliveryError).
+//! 4. **The checkpoint follows the acknowledgement.** Once all earlier events are settled too, the relay reaches the event's
+//!    position. `supervisor/saver.rs` in `crates/relay` saves that position in one of the checkpoint stores of `crates/stores`.
+//! 5. **The source confirms the saved position.** Only now may the database forget that part of its log.
+//!
+//! After a crash, the source resumes at the checkpoint. So an event may be redelivered, but is never lost.
+//!
+//! [`PipelineStatus`](status::PipelineStatus) shows each step to operators, and [`report`] has the types of errors and findings
+//! that they read. `docs/architecture.md` has the crates, and the rules that may never break.
 
 pub mod acks;
 pub mod batch;

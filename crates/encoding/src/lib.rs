@@ -2,6 +2,8 @@
 //!
 //! This code is pure: it gets the text of a schema, and does not know where that came from. An encoder either keeps
 //! every value of the JSON, or refuses it.
+//!
+//! Begin with [`Encoder`].
 
 mod avro;
 mod input;

@@ -1,6 +1,8 @@
 //! Reads JSON without building a tree: values are slices of the original text.
 //!
 //! The scanner does not recurse, so a deeply nested document costs one byte of heap per level and no stack.
+//!
+//! Begin with `scan.rs`, on which the other modules build.
 
 pub mod compact;
 mod connect_schema;

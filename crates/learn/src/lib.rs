@@ -1,6 +1,9 @@
-//! Learns from a poller's work which pipeline file replaces the poller, for `tailpost init`.
+//! Learns which pipeline file replaces a poller, for `tailpost init`.
 //!
-//! Rows and records go in, and settings and warnings come out. Nothing here reads a server, a file or a variable.
+//! Columns, rows and records go in, and settings and warnings come out. Nothing here reads a server, a file or a variable.
+//!
+//! Begin with [`mapping`], which guesses each field's column. [`records`] compares with the poller's records, and [`waiting`]
+//! finds the rows that the poller has not sent.
 
 pub mod field;
 pub mod mapping;

@@ -1,4 +1,6 @@
-//! Observability: log lines, metrics, status, and the HTTP endpoints that serve them.
+//! Shows a pipeline's status to operators: log lines, metrics, alerts, the status page, and the HTTP endpoints that serve them.
+//!
+//! Begin with [`http`], which has the routes.
 
 pub mod alerts;
 mod control;

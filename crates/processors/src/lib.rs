@@ -3,6 +3,8 @@
 //! [`ProcessorChain`] runs the processors in the order of the pipeline file. If no processor takes a change of an ordinary
 //! table, the module `table` builds its record from the sink's settings. All this code is pure and synchronous, and
 //! reads no clock. So an event produces exactly the same record on every delivery.
+//!
+//! Most pipelines need only `OutboxProcessor`, in `outbox/mod.rs`.
 
 #[cfg(feature = "bench")]
 pub mod bench;

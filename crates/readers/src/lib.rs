@@ -1,6 +1,8 @@
 //! Reads a pipeline's events beside the pipeline, for `tail`, `replay`, `verify`, `check`, `test`, `dlq` and `run --dev`.
 //!
 //! A reader has its own connection, and saves no checkpoint. So the pipeline may be running.
+//!
+//! Begin with [`scan`]. [`read_back`] reads a target, and [`test_log`] imitates a log for `tailpost test`.
 
 pub mod comparison;
 pub mod dead_letters;

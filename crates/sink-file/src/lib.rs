@@ -1,4 +1,6 @@
-//! The `stdout` and `file` sinks, which write one line of JSON per record (see `json_line`).
+//! The `stdout` and `file` sinks, which write one [line of JSON](tailpost_sink::json_line) per record.
+//!
+//! Begin with [`FileLineWriter`]. It runs on a [writer thread](tailpost_sink::writer_thread).
 
 use std::fs::{File, Metadata, OpenOptions, TryLockError};
 use std::io::{self, ErrorKind, Write};

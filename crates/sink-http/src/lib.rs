@@ -2,6 +2,8 @@
 //! it.
 //!
 //! A 429 or 503 pauses all requests. Only a status listed in `halt_on` can end the sink.
+//!
+//! Begin with [`start`], which puts this crate's client behind the [delivery engine](tailpost_sink::engine).
 
 mod answer;
 mod client;

@@ -1,4 +1,4 @@
-//! The Kafka sink. The module `record_producer` is its seam to the producer.
+//! The Kafka sink. Begin with [`KafkaSink`]. The module `record_producer` is its seam to the producer.
 //!
 //! A producer retries temporary failures in order and without a limit. A failure that it reports is therefore final,
 //! and ends the session: later records must not overtake the failed record.

@@ -1,4 +1,6 @@
-//! The sinks for queues. Each is a client behind the [delivery engine](tailpost_sink::engine).
+//! The sinks for NATS, RabbitMQ, Redis, Amazon SQS and SNS, and Google Pub/Sub.
+//!
+//! Begin with [`start`]. Each queue is a client behind the [delivery engine](tailpost_sink::engine).
 
 mod awaited_topics;
 mod aws;

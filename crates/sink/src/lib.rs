@@ -1,4 +1,7 @@
-//! Sinks deliver records to their targets, and report for each record whether it is stored durably.
+//! The contract of a sink, and the parts that several sinks share. Each kind of target is in its own crate, `sink-*`.
+//!
+//! Begin with [`Sink`]. A sink delivers records, and reports for each whether the target has stored it durably. [`engine`] does
+//! that for a target that answers requests, and [`writer_thread`] for a target with blocking writes.
 
 mod contract;
 pub mod dead_letter_store;

@@ -2,6 +2,8 @@
 //!
 //! The server keeps nothing for a reader and locks nothing. So the checkpoint carries the facts that recognise the server,
 //! and the lock is in the checkpoint's store.
+//!
+//! Begin with [`MongodbSource`]. `start` chooses the position, `stream` reads, and `assemble` makes the events.
 
 mod adapter;
 mod assemble;

@@ -1,4 +1,7 @@
-//! PostgreSQL 14 and later, by logical replication with pgoutput.
+//! The source for PostgreSQL 14 and later, by logical replication with pgoutput.
+//!
+//! Begin with [`PostgresSource`]. `start` takes the slot, `stream` reads the socket, `pgoutput` decodes each message, and
+//! `assemble` makes events of them. `monitor` watches the slot and the publication meanwhile.
 
 mod adapter;
 mod admin_sql;

@@ -1,9 +1,9 @@
-//! Sources. Each source reads one database's log and sends the events to the relay, in log order.
+//! The contract of a source, and the rules that all sources share. Each database's adapter is in its own crate, `source-*`.
 //!
-//! A source owns its connection and keeps answering the server even while the relay is blocked. It sends
-//! [`LogBatch`](tailpost_core::batch::LogBatch)es. It gets back only the saved position, which it may then confirm to the server.
+//! Begin with [`contract::Source`]. A source sends batches of events into a [`LogChannel`], in log order. It gets back only the
+//! saved position, which it may then confirm to the server. It keeps answering the server even while the relay is blocked.
 //!
-//! `contract/mod.rs` lists all that a source must do.
+//! [`PipelineIdentity`] decides whether a position is this pipeline's, and [`SourceError`] says what follows a failure.
 
 pub mod backfill_plan;
 pub mod channel;

@@ -1,4 +1,6 @@
-//! Reads and deletes the rows of an SQL database. The backfill, the refill, the replay and the clean-up use this module.
+//! Reads and deletes the stored rows of an SQL database, for the backfill, the refill, the replay and the clean-up.
+//!
+//! Begin with [`SqlConnection`], which PostgreSQL and MySQL implement. [`SqlRows`] builds the backfill's contract on it.
 
 mod backfill;
 pub mod bytea;

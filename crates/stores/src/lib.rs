@@ -1,5 +1,7 @@
 //! Everything that tailpost keeps over a restart: checkpoints, dead letters, the audit log, sequence numbers and the
 //! notes of delivered rows.
+//!
+//! Begin with [`checkpoints`]. [`state_files`] names the files of the state directory.
 
 mod atomic_file;
 pub mod audit;

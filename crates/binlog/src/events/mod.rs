@@ -1,6 +1,6 @@
 //! Decodes the binlog events of MySQL and MariaDB: the bytes of one event become one [`BinlogEvent`].
 //!
-//! This module does no I/O. [`stream`](super) handles the connection and its packets, and the row decoder interprets
+//! This module does no I/O. The MySQL source handles the connection and its packets, and the row decoder interprets
 //! table maps and rows. Only names and decompressed data are copied, and every length is checked before use. No event
 //! is skipped silently: each becomes a [`BinlogEvent`] or an error.
 //!
