@@ -66,8 +66,9 @@ test-dist: dist ## install the packages in a private Debian, and run a pipeline 
 	tools/servers.sh with pg kafka -- tools/test-dist.sh
 
 check: ## check format, lints and licences, and run the tests that need no server
-	@tools/setup.sh rust build deny nextest
+	@tools/setup.sh rust build deny nextest linters
 	cargo fmt --all --check
+	tools/lint-scripts.sh
 	$(LINTED) cargo build --workspace --all-targets $(LOCKED)
 	$(TEST) --lib --bins
 	$(TIMED) -E '$(WITHOUT_SERVERS)'
@@ -79,7 +80,7 @@ advisories: ## look for known vulnerabilities of the dependencies; needs the net
 
 # `with` always stops the servers that it started, and starts no server whose address is given: see tools/servers.sh.
 test: ## run check, then test each guarantee and main path on real servers, then run the demo
-	@tools/setup.sh rust build servers chromium deny nextest
+	@tools/setup.sh rust build servers chromium deny nextest linters
 	@tools/servers.sh fetch pg pg17 pg18 mysql mariadb mongodb kafka registry nats rabbitmq redis valkey sqs sns
 	@tools/confluent-python.sh
 	@$(MAKE) --no-print-directory check

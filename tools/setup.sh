@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Checks for the tools to build and test tailpost. Quick and silent if nothing is missing.
 #
-#   tools/setup.sh [PART...]        parts: rust, build, servers, chromium, deny, nextest (default: all that this system can use);
+#   tools/setup.sh [PART...]        parts: rust, build, servers, chromium, deny, nextest, linters (default: all that this system can use);
 #                                   kafka, conda, debian (parts of servers); valgrind, dist
 #   tools/setup.sh demo DATABASE    checks rust, build and the database; prints the database's folder if it is a download
 #   tools/setup.sh package NAME...  asks for more packages, for the other scripts in tools/
@@ -10,7 +10,7 @@
 # It names all missing packages in one line, and fails. Only for root with apt-get, it installs them. It never runs sudo.
 set -euo pipefail
 # This file must run with bash 3.2 of macOS, where an empty array counts as unset. So the lists are strings.
-missing='' packages='' steps='' cargo_tools='' wants_rust='' download=''
+missing='' packages='' steps='' conda_tools='' wants_rust='' download=''
 root=$(cd "$(dirname "$0")/.." && pwd)
 system=$(uname -s)
 have() { type -P "$1" >/dev/null; }
@@ -121,15 +121,16 @@ debian() { # for servers/unpack.sh
 chromium() { have chromium || have chromium-browser || have google-chrome || need Chromium chromium; }
 valgrind() { have valgrind || need Valgrind valgrind; }
 
-cargo_tool() { # cargo_tool NAME VERSION; conda-forge has it compiled, which saves minutes
-  have "cargo-$1" || [ -x "$root/target/tools/$1/bin/cargo-$1" ] ||
+tool() { # tool PROGRAM VERSION; conda-forge has it compiled, which saves minutes
+  have "$1" || [ -x "$root/target/tools/${1#cargo-}/bin/$1" ] ||
     case $manager in
-      brew | apk) need "cargo-$1" "cargo-$1" ;;
-      *) conda; cargo_tools+=" $1=$2" ;;
+      brew | apk) need "$1" "$1" ;;
+      *) conda; conda_tools+=" $1=$2" ;;
     esac
 }
-deny() { cargo_tool deny 0.19.0; }
-nextest() { cargo_tool nextest 0.9.132; }
+deny() { tool cargo-deny 0.19.0; }
+nextest() { tool cargo-nextest 0.9.132; }
+linters() { have git || need git git; tool shellcheck 0.11.0; tool ruff 0.16.9; tool mypy 2.3.0; }
 
 dist() {
   have rustup || need_step rustup "get Rust from https://rustup.rs" # fetches Rust's library for musl
@@ -177,19 +178,20 @@ case ${1:-} in
   toolchain) toolchain; exit ;;
   package) shift; for name; do need "$name" "$name"; done ;;
   demo) rust; build; demo "${2:-}" ;;
-  '') rust; build; deny; nextest; if runs_private_servers; then servers; chromium; fi ;;
+  '') rust; build; deny; nextest; linters; if runs_private_servers; then servers; chromium; fi ;;
   *)
     for part; do
       case $part in
-        rust | build | servers | kafka | conda | debian | chromium | deny | nextest | valgrind | dist) "$part" ;;
+        rust | build | servers | kafka | conda | debian | chromium | deny | nextest | linters | valgrind | dist) "$part" ;;
         *) sed -n '2,/^set -/p' "$0" | sed '$d; s/^# \{0,1\}//'; exit 2 ;;
       esac
     done ;;
 esac
 [ -z "$missing" ] || install_or_name_packages
 [ -z "$wants_rust" ] || install_rust_components
-for tool in $cargo_tools; do
-  echo "setup: fetching cargo-$tool" >&2
-  micromamba create --quiet --yes --prefix "$root/target/tools/${tool%=*}" --override-channels --channel conda-forge "cargo-$tool" >&2
+for package in $conda_tools; do
+  echo "setup: fetching $package" >&2
+  program=${package%=*}
+  micromamba create --quiet --yes --prefix "$root/target/tools/${program#cargo-}" --override-channels --channel conda-forge "$package" >&2
 done
 [ -z "$download" ] || "$root/tools/servers.sh" bin "$download"

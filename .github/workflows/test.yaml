@@ -14,7 +14,7 @@ jobs:
       - uses: actions/checkout@v4
       - uses: ./.github/actions/cache
         with: {name: macos}
-      - run: brew install pkgconf openssl@3 postgresql@17 cargo-deny cargo-nextest
+      - run: brew install pkgconf openssl@3 postgresql@17 cargo-deny cargo-nextest shellcheck ruff mypy
       - run: rustup toolchain install
       - run: make demo
       - run: make check
