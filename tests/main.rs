@@ -31,6 +31,7 @@ mod dev_mode;
 mod encoding;
 mod first_use;
 mod guarantees;
+mod makefile;
 mod mongodb_source;
 mod mysql_source;
 mod operate;
