@@ -10,8 +10,8 @@ use tailpost_config::pipeline::{MaskAction, MaskConfig};
 use tailpost_config::syntax::path::PathStep;
 use tailpost_core::row::Table;
 
-pub const NONCE_BYTES: usize = 12;
-pub const TAG_BYTES: usize = 16;
+pub(crate) const NONCE_BYTES: usize = 12;
+pub(crate) const TAG_BYTES: usize = 16;
 
 /// A key for AES-256-GCM, derived from the key of the pipeline's first `hash` rule.
 pub struct CursorCipher([u8; 32]);

@@ -117,7 +117,7 @@ impl BackfillEnd {
 }
 
 /// Hands over the remaining rows, and then the log's position. Returns false if the source's stream ended first.
-pub async fn send_rows_then_log_position(
+pub(crate) async fn send_rows_then_log_position(
     rows: &dyn Rows,
     plan: &BackfillPlan,
     diverted: &mut BackfillChannels,
@@ -199,7 +199,7 @@ impl BackfillChannels {
     }
 }
 
-pub fn empty_batch(end: Position) -> LogBatch {
+pub(crate) fn empty_batch(end: Position) -> LogBatch {
     LogBatch {
         events: Vec::new(),
         skipped: SkipCounts::default(),
@@ -208,6 +208,6 @@ pub fn empty_batch(end: Position) -> LogBatch {
     }
 }
 
-pub fn position_from_backfill(backfill: &BackfillPosition) -> Position {
+pub(crate) fn position_from_backfill(backfill: &BackfillPosition) -> Position {
     Position::Backfill(Box::new(backfill.clone()))
 }

@@ -149,7 +149,7 @@ impl RedirectedLogStream {
 
     /// Awaits `work`, and discards the stream's batches meanwhile. Returns `None` if the source's connection ends first,
     /// because the pipeline's lock is then lost.
-    pub async fn await_while_discarding_batches<T>(&mut self, work: impl Future<Output = T>) -> Option<T> {
+    pub(crate) async fn await_while_discarding_batches<T>(&mut self, work: impl Future<Output = T>) -> Option<T> {
         let discard = async { while self.batches.recv().await.is_some() {} };
         tokio::select! {
             biased; // nothing is handed over without the lock

@@ -25,7 +25,7 @@ pub const BATCH_EVENTS: usize = 1024;
 pub const PROGRESS_INTERVAL: Duration = Duration::from_secs(30);
 
 /// Hands over the rows after the diverted position. Returns false if the source's stream ended first.
-pub async fn send_remaining_rows(
+pub(crate) async fn send_remaining_rows(
     rows: &dyn Rows,
     plan: &BackfillPlan,
     diverted: &mut BackfillChannels,
@@ -88,7 +88,7 @@ pub async fn send_remaining_rows(
 }
 
 /// Returns false if the source's stream ended first.
-pub async fn send_snapshot(
+pub(crate) async fn send_snapshot(
     mut snapshot: Box<dyn Snapshot + '_>,
     replay: Option<&RowReplay>,
     diverted: &mut BackfillChannels,
@@ -110,7 +110,7 @@ pub async fn send_snapshot(
 }
 
 /// Reads the log from `start` to the snapshot's end. Returns `None` if the stream ended first.
-pub async fn collect_inserts_from_log(
+pub(crate) async fn collect_inserts_from_log(
     snapshot: &mut dyn Snapshot,
     stream: &mut RedirectedLogStream,
     start: &Position,
@@ -217,7 +217,7 @@ impl<'a> RowSender<'a> {
         Ok(())
     }
 
-    pub async fn send_tables_while_watching_locks(
+    pub(crate) async fn send_tables_while_watching_locks(
         mut self,
         mut snapshot: Box<dyn Snapshot + '_>,
     ) -> Result<(), SourceError> {
@@ -232,7 +232,7 @@ impl<'a> RowSender<'a> {
         sent
     }
 
-    pub async fn send_tables(&mut self, snapshot: &mut dyn Snapshot) -> Result<(), SourceError> {
+    pub(crate) async fn send_tables(&mut self, snapshot: &mut dyn Snapshot) -> Result<(), SourceError> {
         let counts = snapshot.count_rows().await?;
         if self.position.total.is_none() {
             let total = self.position.rows + counts.iter().sum::<u64>();
@@ -265,7 +265,7 @@ impl<'a> RowSender<'a> {
         Ok(())
     }
 
-    pub async fn send_unless_stalled(&mut self) -> Result<(), TableError> {
+    pub(crate) async fn send_unless_stalled(&mut self) -> Result<(), TableError> {
         let stalled = self.stall_timeout;
         timeout(stalled, self.batches.send_batch(&mut self.unsent))
             .await

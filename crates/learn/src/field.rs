@@ -175,7 +175,7 @@ impl EventField {
     }
 
     /// What else the chosen column may mean; `None` if its name, its constraints or its rows leave no doubt.
-    pub fn describe_column_ambiguity(self, column: &FoundColumn, table: &FoundTable) -> Option<&'static str> {
+    pub(crate) fn describe_column_ambiguity(self, column: &FoundColumn, table: &FoundTable) -> Option<&'static str> {
         match self {
             Self::Topic if matches_any_ignoring_affixes(&column.name, "subject channel stream route") => {
                 Some("it may not name a destination")
@@ -199,7 +199,7 @@ impl EventField {
     }
 
     /// Why a column with a fitting name and type is not used; `None` if nothing speaks against it.
-    pub fn reason_to_reject_column(self, column: &FoundColumn) -> Option<&'static str> {
+    pub(crate) fn reason_to_reject_column(self, column: &FoundColumn) -> Option<&'static str> {
         let is_unseen = column.non_null_samples().next().is_none();
         match self {
             Self::Topic | Self::EventId if is_unseen && !column.samples.is_empty() => {

@@ -16,7 +16,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 pub use nats::build_headers as build_nats_headers;
-pub use redis::{ABSENT as ABSENT_IN_REDIS, RedisExactlyOnceSink, RedisTransactionParts, StreamsToTrim};
+pub use redis::{ABSENT_IN_REDIS, RedisExactlyOnceSink, RedisTransactionParts, StreamsToTrim};
 use tailpost_config::{AwsService, Pipeline, QueueConfig, QueueTarget};
 use tailpost_core::acks::Acks;
 use tailpost_core::record::Record;

@@ -2,7 +2,7 @@
 //! which is off in releases.
 
 use bytes::Bytes;
-use tailpost_binlog::rows::{JsonbError, render_json};
+use tailpost_binlog::rows::{JsonbError, write_as_json_text};
 use tailpost_config as config;
 use tailpost_core::batch::LogBatch;
 use tailpost_core::position::gtid::GtidSet;
@@ -18,7 +18,7 @@ use super::error::MysqlError;
 /// # Errors
 /// The bytes are not a valid document.
 pub fn write_binary_json_as_text(document: &[u8], out: &mut Vec<u8>) -> Result<(), JsonbError> {
-    render_json(document, out)
+    write_as_json_text(document, out)
 }
 
 /// Reads the events of a server with GTIDs, starting from an empty GTID set.

@@ -31,13 +31,13 @@ use super::start::wal_level::require_logical_decoding;
 
 const ACTION: &str = "manage the temporary slot";
 /// The time that a reset script has between the end of the slot and its `DROP DATABASE`.
-pub const TIME_TO_DROP: Duration = Duration::from_secs(10);
+pub(crate) const TIME_TO_DROP: Duration = Duration::from_secs(10);
 pub const POLL_INTERVAL: Duration = Duration::from_millis(200);
 const FOLLOW_INTERVAL: Duration = Duration::from_secs(1);
 /// The slot may hold this much WAL for any time. It is one segment of the usual size, which the server keeps anyway.
 const HARMLESS_WAL_BYTES: u64 = 16 << 20;
 /// The server ends the slot's session after this much silence, as when this process is suspended.
-pub const MIN_SESSION_TIMEOUT: Duration = Duration::from_secs(15);
+pub(crate) const MIN_SESSION_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// A transaction id before which all transactions of this database have ended.
 const FIRST_OPEN_XID: &str = "
@@ -338,7 +338,7 @@ async fn query_slot_and_log_end(session: &ControlConnection, slot: &str) -> Resu
 }
 
 /// A new slot would only hold WAL again.
-pub async fn wait_until_delivered(
+pub(crate) async fn wait_until_delivered(
     sent: &Position,
     mut delivered: watch::Receiver<Option<Position>>,
     status: &SourceStatus,

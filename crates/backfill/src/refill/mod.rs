@@ -63,7 +63,11 @@ pub struct DecidedRefill {
 
 impl DecidedRefill {
     /// The application has gone on writing between the decision and the log's new position.
-    pub async fn confirm_after_stream_start(&self, rows: &dyn Rows, pipeline: &Pipeline) -> Result<(), SourceError> {
+    pub(crate) async fn confirm_after_stream_start(
+        &self,
+        rows: &dyn Rows,
+        pipeline: &Pipeline,
+    ) -> Result<(), SourceError> {
         let past = PipelinePast {
             rows,
             pipeline,

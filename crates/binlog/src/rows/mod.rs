@@ -39,10 +39,7 @@ mod walk;
 
 pub use charset::Charset;
 pub use described::{DescribedColumn, DescribedTable};
-#[cfg(feature = "bench")]
-pub use jsonb::JsonbError;
-#[cfg(feature = "bench")]
-pub use jsonb::write_as_json_text as render_json;
+pub use jsonb::{JsonbError, write_as_json_text};
 pub use plan::{PlanError, TableDecodePlan};
 pub use table_map::{GuessedColumn, GuessedTable, RetypedColumn, TableMap, TableMapError, TableMapFlavor};
 pub use walk::{RowError, RowIterator, RowPair, RowSplitter, SplitRow, count_rows};

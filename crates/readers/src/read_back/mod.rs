@@ -85,12 +85,12 @@ pub enum UnverifiableCause {
 
 impl UnverifiableCause {
     /// Whether the older records of a key disappear before the newer ones.
-    pub fn removes_oldest_records_first(&self) -> bool {
+    pub(crate) fn removes_oldest_records_first(&self) -> bool {
         matches!(self, Self::Retention | Self::Compaction)
     }
 
     /// Whether the target may have records that the reader could not get.
-    pub fn is_failed_read(&self) -> bool {
+    pub(crate) fn is_failed_read(&self) -> bool {
         matches!(self, Self::Unreadable(_) | Self::OpenTransaction)
     }
 
@@ -173,7 +173,7 @@ impl TargetReader {
     }
 
     /// The partition that the sink would choose today; `None` if it may choose any, or the topic is unknown.
-    pub fn predict_partition(&self, record: &Record) -> Option<i32> {
+    pub(crate) fn predict_partition(&self, record: &Record) -> Option<i32> {
         match &self.0 {
             AnyReader::Kafka(reader) => reader.predict_partition(record),
             AnyReader::Jetstream(_) | AnyReader::Redis(_) => None,
@@ -189,17 +189,17 @@ impl TargetReader {
     }
 
     /// Whether the server may store a record under another topic than the sink has named.
-    pub fn may_rename_topics(&self) -> bool {
+    pub(crate) fn may_rename_topics(&self) -> bool {
         matches!(self.0, AnyReader::Jetstream(_))
     }
 
     /// Whether a topic can expire, and come back with the next record.
-    pub fn may_expire_topics(&self) -> bool {
+    pub(crate) fn may_expire_topics(&self) -> bool {
         matches!(self.0, AnyReader::Redis(_))
     }
 
     /// Whether a record may erase the earlier records of its key or subject. True if the server does not tell.
-    pub async fn may_keep_only_newest_per_key(&mut self, topic: &str) -> bool {
+    pub(crate) async fn may_keep_only_newest_per_key(&mut self, topic: &str) -> bool {
         match &mut self.0 {
             AnyReader::Kafka(reader) => block_in_place(|| reader.may_be_compacted(topic)),
             AnyReader::Jetstream(reader) => Box::pin(reader.may_drop_older_messages(topic)).await,
@@ -208,14 +208,14 @@ impl TargetReader {
     }
 
     /// Looks for partitions that were compacted under earlier settings. This can take as long as the last read.
-    pub fn add_ranges_of_earlier_compaction(&mut self, spots: &mut UnverifiableRangesByTopic) {
+    pub(crate) fn add_ranges_of_earlier_compaction(&mut self, spots: &mut UnverifiableRangesByTopic) {
         if let AnyReader::Kafka(reader) = &mut self.0 {
             block_in_place(|| reader.add_ranges_of_earlier_compaction(spots));
         }
     }
 
     /// Makes the next read start at its given times. Returns false if there are surely no earlier records.
-    pub fn rewind_for_skipped_records(&mut self) -> bool {
+    pub(crate) fn rewind_for_skipped_records(&mut self) -> bool {
         match &mut self.0 {
             AnyReader::Kafka(reader) => return reader.rewind_for_skipped_records(),
             AnyReader::Jetstream(reader) => reader.next_sequences.clear(),

@@ -63,7 +63,7 @@ impl NewestRecordsByKey {
     }
 
     /// False if the topic or its settings cannot be read. Blocks while it reads a topic.
-    pub fn may_erase_newer_record(&mut self, record: &Record) -> bool {
+    pub(crate) fn may_erase_newer_record(&mut self, record: &Record) -> bool {
         let earliest_ms = match self.newer_if {
             NewerIf::OtherEvent => 0,
             NewerIf::LaterTimestamp => record.timestamp_ms.saturating_add(1).max(0),

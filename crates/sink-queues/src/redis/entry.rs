@@ -10,7 +10,7 @@ use tailpost_core::record::Record;
 /// The default of `proto-max-bulk-len`.
 const MAX_TEXT: usize = 512 << 20;
 /// Debezium Server's stand-in for a missing key or value in a compact entry.
-pub const ABSENT: &[u8] = b"default";
+pub const ABSENT_IN_REDIS: &[u8] = b"default";
 
 pub(super) fn stream_key(config: &RedisConfig, topic: &str) -> String {
     [&config.prefix, topic].concat()
@@ -36,8 +36,8 @@ pub(super) fn push_xadd_command(commands: &mut PackedCommands, config: &RedisCon
     commands.push_argument([b"*"]);
     if config.entry == RedisEntry::Compact {
         commands
-            .push_argument([key.unwrap_or(ABSENT)])
-            .push_argument([value.unwrap_or(ABSENT)]);
+            .push_argument([key.unwrap_or(ABSENT_IN_REDIS)])
+            .push_argument([value.unwrap_or(ABSENT_IN_REDIS)]);
         return;
     }
     if let Some(key) = key {

@@ -7,7 +7,7 @@ mod transactions;
 mod trim;
 mod writer;
 
-pub use entry::ABSENT;
+pub use entry::ABSENT_IN_REDIS;
 pub(crate) use preflight::check_redis_sink;
 pub(crate) use streams::RedisStreamsClient;
 pub use transactions::{RedisExactlyOnceSink, RedisTransactionParts};
