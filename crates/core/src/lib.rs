@@ -16,7 +16,7 @@
 //!    `Sink`, such as `KafkaSink` in `crates/sink-kafka`. When the target has stored the record, the sink reports that number to
 //!    [`Acks`](acks::Acks). Otherwise it retries, or reports a [`DeliveryError`](delivery::DeliveryError).
 //! 4. **The checkpoint follows the acknowledgement.** Once all earlier events are settled too, the relay reaches the event's
-//!    position. `supervisor/saver.rs` in `crates/relay` saves that position in one of the checkpoint stores of `crates/stores`.
+//!    position. `supervisor/checkpoint_saver.rs` in `crates/relay` saves that position in one of the checkpoint stores of `crates/stores`.
 //! 5. **The source confirms the saved position.** Only now may the database forget that part of its log.
 //!
 //! After a crash, the source resumes at the checkpoint. So an event may be redelivered, but is never lost.

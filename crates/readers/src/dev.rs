@@ -19,7 +19,7 @@ use tailpost_sink::SinkError;
 use tailpost_source::contract::TemporaryReaderStart;
 use tailpost_source::{LogChannel, SourceError, SourceOptions};
 use tailpost_stores::checkpoints::{CheckpointError, peek_checkpoint};
-use tailpost_stores::traces::{PipelinePresence, StateFileKind};
+use tailpost_stores::earlier_runs::{PipelinePresence, StateFileKind};
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tracing::Instrument;

@@ -13,7 +13,7 @@ use tailpost_core::row::{CellValue, ColumnKind, Row};
 use super::pgoutput::relation::Relations;
 use super::pgoutput::tuple::{OldTuple, Tuple, TupleCell, TupleError};
 use super::pgoutput::wire::{ReplicationMessage, unix_to_postgres_us};
-use super::pgoutput::{DecodeError, LogicalMessage, RelationMessage, ReplicaIdentity, decode};
+use super::pgoutput::{DecodeError, PgoutputMessage, RelationMessage, ReplicaIdentity, decode};
 
 /// One captured stream.
 struct Stream {
@@ -184,16 +184,16 @@ fn prepared_and_streamed_transactions_are_refused() {
 fn rows(relations: &mut Relations, payload: &Bytes) -> Vec<Result<Row, TupleError>> {
     let table = |relation| relations.table(relation).unwrap();
     match decode(payload).unwrap() {
-        LogicalMessage::Relation(message) => {
+        PgoutputMessage::Relation(message) => {
             relations.register_relation(&message);
         }
-        LogicalMessage::Type { id, schema, name } => relations.register_type(id, schema, name),
-        LogicalMessage::Insert { relation, new } => return vec![new.to_row(table(relation))],
-        LogicalMessage::Update { relation, old, new } => {
+        PgoutputMessage::Type { id, schema, name } => relations.register_type(id, schema, name),
+        PgoutputMessage::Insert { relation, new } => return vec![new.to_row(table(relation))],
+        PgoutputMessage::Update { relation, old, new } => {
             let old = old.map(|old| old.to_row(table(relation)));
             return old.into_iter().chain([new.to_row(table(relation))]).collect();
         }
-        LogicalMessage::Delete { relation, old } => return vec![old.to_row(table(relation))],
+        PgoutputMessage::Delete { relation, old } => return vec![old.to_row(table(relation))],
         _ => {}
     }
     Vec::new()
@@ -261,8 +261,8 @@ fn column_types_map_to_their_kinds_and_bytea_decodes_to_bytes() {
         let mut kinds = BTreeMap::new();
         for line in &stream.lines {
             match decode(&line.payload).unwrap() {
-                LogicalMessage::Type { id, schema, name } => relations.register_type(id, schema, name),
-                LogicalMessage::Relation(message) => {
+                PgoutputMessage::Type { id, schema, name } => relations.register_type(id, schema, name),
+                PgoutputMessage::Relation(message) => {
                     let columns = &relations.register_relation(&message).columns;
                     kinds.extend(columns.iter().map(|column| (column.name.clone(), column.kind)));
                 }
@@ -311,12 +311,12 @@ proptest! {
         let payload = Bytes::from(payload);
         let mut relations = Relations::new("db".to_owned());
         match decode(&payload) {
-            Ok(LogicalMessage::Relation(message)) => {
+            Ok(PgoutputMessage::Relation(message)) => {
                 prop_assert!(message.columns.capacity() <= payload.len());
                 relations.register_relation(&message);
             }
-            Ok(LogicalMessage::Truncate { relations, .. }) => prop_assert!(relations.capacity() <= payload.len()),
-            Ok(LogicalMessage::Insert { new, .. } | LogicalMessage::Update { new, .. }) => {
+            Ok(PgoutputMessage::Truncate { relations, .. }) => prop_assert!(relations.capacity() <= payload.len()),
+            Ok(PgoutputMessage::Insert { new, .. } | PgoutputMessage::Update { new, .. }) => {
                 prop_assert_eq!(new.cells().count(), new.cell_count());
                 prop_assert!(new.cell_count() <= payload.len());
             }
@@ -325,9 +325,9 @@ proptest! {
     }
 }
 
-fn render(message: &LogicalMessage<'_>) -> String {
+fn render(message: &PgoutputMessage<'_>) -> String {
     match message {
-        LogicalMessage::Begin {
+        PgoutputMessage::Begin {
             final_lsn,
             commit_time_us,
             xid,
@@ -337,7 +337,7 @@ fn render(message: &LogicalMessage<'_>) -> String {
                 unix_to_postgres_us(*commit_time_us)
             )
         }
-        LogicalMessage::Commit {
+        PgoutputMessage::Commit {
             flags,
             commit_lsn,
             end_lsn,
@@ -346,16 +346,16 @@ fn render(message: &LogicalMessage<'_>) -> String {
             let time = unix_to_postgres_us(*commit_time_us);
             format!("Commit flags={flags} lsn={commit_lsn} end_lsn={end_lsn} time={time}")
         }
-        LogicalMessage::Origin { lsn, name } => format!("Origin commit_lsn={lsn} name={}", render_text(name)),
-        LogicalMessage::Relation(relation) => render_relation(relation),
-        LogicalMessage::Type { id, schema, name } => format!("Type oid={id} {schema}.{name}"),
-        LogicalMessage::Insert { relation, new } => format!("Insert rel={relation} N{}", render_tuple(new)),
-        LogicalMessage::Update { relation, old, new } => {
+        PgoutputMessage::Origin { lsn, name } => format!("Origin commit_lsn={lsn} name={}", render_text(name)),
+        PgoutputMessage::Relation(relation) => render_relation(relation),
+        PgoutputMessage::Type { id, schema, name } => format!("Type oid={id} {schema}.{name}"),
+        PgoutputMessage::Insert { relation, new } => format!("Insert rel={relation} N{}", render_tuple(new)),
+        PgoutputMessage::Update { relation, old, new } => {
             let old = old.as_ref().map(|old| render_old(old) + " ").unwrap_or_default();
             format!("Update rel={relation} {old}N{}", render_tuple(new))
         }
-        LogicalMessage::Delete { relation, old } => format!("Delete rel={relation} {}", render_old(old)),
-        LogicalMessage::Truncate {
+        PgoutputMessage::Delete { relation, old } => format!("Delete rel={relation} {}", render_old(old)),
+        PgoutputMessage::Truncate {
             relations,
             cascade,
             restart_identity,
@@ -363,7 +363,7 @@ fn render(message: &LogicalMessage<'_>) -> String {
             let options = u8::from(*cascade) + 2 * u8::from(*restart_identity);
             format!("Truncate options={options} rels={relations:?}")
         }
-        LogicalMessage::Message {
+        PgoutputMessage::Message {
             transactional,
             lsn,
             prefix,

@@ -14,7 +14,7 @@ use super::checkpoints::{CheckpointError, CheckpointOwner, Document};
 use super::delivered::storage::NoteStorage;
 use super::shared::SharedStoreClient;
 use super::state_files::{StateFileKind, pipeline_of_settled_file};
-use super::traces::folder::try_read_checkpoint;
+use crate::earlier_runs::folder::try_read_checkpoint;
 
 pub enum StoreRemoval {
     File(PathBuf),

@@ -23,7 +23,7 @@ use tailpost_observe::logs::LogFormat;
 use tailpost_processors::ProcessorChain;
 use tailpost_source::contract::FirstStart;
 use tailpost_source::{PipelineIdentity, PositionOrTraces};
-use tailpost_stores::traces::EarlierRunSearch;
+use tailpost_stores::earlier_runs::EarlierRunSearch;
 use tailpost_stores::{audit, checkpoints, dead_letters, delivered, sequences, shared};
 use tokio::time::timeout;
 

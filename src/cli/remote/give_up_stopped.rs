@@ -12,8 +12,8 @@ use tailpost_relay::supervisor::RunOptions;
 use tailpost_source::{ReadAhead, RecoveryOverride};
 use tailpost_stores::checkpoints::{CheckpointError, read_saved_position};
 use tailpost_stores::dead_letters::given_up::with_given_up_events_store;
+use tailpost_stores::earlier_runs::PipelinePresence;
 use tailpost_stores::leftovers::has_pipeline_used_state_folder;
-use tailpost_stores::traces::PipelinePresence;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 

@@ -11,8 +11,8 @@ use tailpost_config::SourceConfig;
 use tailpost_factories::sources::slot_of;
 use tailpost_observe::pipeline_registry::{AbandonedSlot, PipelineRegistry};
 use tailpost_stores::checkpoints::Document;
+use tailpost_stores::earlier_runs::{OneLineStateFile, PipelinePresence, StateFileKind};
 use tailpost_stores::leftovers::read_checkpoint_copies;
-use tailpost_stores::traces::{OneLineStateFile, PipelinePresence, StateFileKind};
 use tokio::sync::watch;
 use tokio::time::timeout;
 

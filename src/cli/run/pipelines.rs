@@ -15,7 +15,7 @@ use tailpost_readers::dev::{announce_dev_mode, run_dev_pipeline};
 use tailpost_relay::supervisor;
 use tailpost_relay::supervisor::{PipelineError, RunOptions};
 use tailpost_source::RecoveryOverride;
-use tailpost_stores::traces::PipelinePresence;
+use tailpost_stores::earlier_runs::PipelinePresence;
 use tokio::sync::{mpsc, watch};
 use tokio::task::{self, JoinError, JoinSet};
 use tokio::time::Instant;

@@ -10,7 +10,7 @@ use clap::builder::{PathBufValueParser, TypedValueParser};
 use tailpost_config::pipeline_names::{NamedPipelineFile, list_files_with_pipeline_names};
 use tailpost_config::{LoadedPipeline, Pipeline, ProcessEnvironment};
 use tailpost_core::report::shell::pipeline_arguments;
-use tailpost_stores::traces::{OneLineStateFile, StateFileKind};
+use tailpost_stores::earlier_runs::{OneLineStateFile, StateFileKind};
 
 use super::image_folders::{PIPELINES_FOLDER, with_earlier_state, with_mounted_file};
 

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use tailpost_config::{Pipeline, QueueTarget, SinkConfig};
 use tailpost_core::status::{LastRun, PipelineStatus};
-use tailpost_stores::traces::{OneLineStateFile, StateFileKind};
+use tailpost_stores::earlier_runs::{OneLineStateFile, StateFileKind};
 
 const RUNNING: &str = "not yet";
 

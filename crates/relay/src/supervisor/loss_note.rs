@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tailpost_config::{Pipeline, QueueTarget, RedisTopology};
 use tailpost_core::status::{PipelineStatus, TargetLoss, TargetLossState, TargetLossStore};
-use tailpost_stores::traces::{OneLineStateFile, StateFileKind};
+use tailpost_stores::earlier_runs::{OneLineStateFile, StateFileKind};
 
 use super::PipelineSink;
 

@@ -6,6 +6,7 @@
 //! starts at the last acknowledged position. The checkpoint store outlives all sessions, and so does its lock, which
 //! keeps other processes out.
 
+pub(crate) mod checkpoint_saver;
 mod claim;
 mod clean_stop;
 mod connect;
@@ -16,7 +17,6 @@ mod metric_tasks;
 mod parts;
 mod pipeline_sink;
 mod relays;
-mod saver;
 mod session;
 mod several_sinks;
 #[cfg(test)]

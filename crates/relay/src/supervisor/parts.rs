@@ -16,8 +16,8 @@ use tailpost_source::backfill_plan::BackfillPurpose;
 use tailpost_source::{LogChannel, PipelineIdentity, ReadAhead, SourceError, SourceOptions};
 use tailpost_stores::checkpoints::{AnyCheckpointStore, CheckpointError, CheckpointStore};
 use tailpost_stores::delivered::{DeliveryNotes, StoreWithNotes};
+use tailpost_stores::earlier_runs::{EarlierRunSearch, StoreWithLocalCopy};
 use tailpost_stores::sequences::{PipelineSequenceNumbers, StoreWithSequences};
-use tailpost_stores::traces::{EarlierRunSearch, StoreWithLocalCopy};
 
 use super::RunOptions;
 use super::pipeline_sink::PipelineSink;

@@ -17,6 +17,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tracing::Instrument;
 
+use super::Supervisor;
 use super::claim::ClaimOutcome;
 use super::connect::SourceConnector;
 use super::errors::{PipelineError, SessionError};
@@ -24,9 +25,9 @@ use super::parts::PartsFactory;
 use super::relays::RelayOutcomes;
 use super::several_sinks::optional_sink::{OptionalSinkEnd, OptionalSinkError};
 use super::several_sinks::sink_progress::SinkIndex;
-use super::{Supervisor, saver};
 use crate::relay::window::{InFlightWindow, UnsettledCommit, WindowLimits};
 use crate::relay::{HaltError, RefusalSearchState, RelayEnd, RelayOutcome};
+use crate::supervisor::checkpoint_saver;
 
 /// Capacity of the batch channel from source to relay: just enough for both to work at the same time.
 pub(super) const CHANNEL: usize = 2;
@@ -201,7 +202,13 @@ impl<P: PartsFactory> Supervisor<P> {
         confirmed: watch::Sender<Option<Position>>,
         signals: &SessionSignals,
     ) -> JoinHandle<(P::Store, Result<(), CheckpointError>)> {
-        let saver = saver::save_acked_positions(store, self.audit.clone(), acked, confirmed, Arc::clone(&self.status));
+        let saver = checkpoint_saver::save_acked_positions(
+            store,
+            self.audit.clone(),
+            acked,
+            confirmed,
+            Arc::clone(&self.status),
+        );
         let saver = saver.in_current_span();
         let signals = signals.clone();
         tokio::spawn(async move {

@@ -11,8 +11,8 @@ use tailpost_factories::sources;
 use tailpost_factories::sources::ReplaySlot;
 use tailpost_source::ownership::DeleteUnpublishedTrigger;
 use tailpost_stores::delivered::DeliveryNotes;
+use tailpost_stores::earlier_runs::SchemaIdNote;
 use tailpost_stores::shared;
-use tailpost_stores::traces::SchemaIdNote;
 use tokio::task::JoinSet;
 use tracing::Instrument;
 

@@ -18,7 +18,7 @@ use super::{PgoutputAssembler, unexpected_message_error};
 use crate::error::PostgresError;
 use crate::monitor::lookup::CatalogLookup;
 use crate::pgoutput::relation::RelationName;
-use crate::pgoutput::{LogicalMessage, RelationColumn, RelationMessage, ReplicaIdentity, decode};
+use crate::pgoutput::{PgoutputMessage, RelationColumn, RelationMessage, ReplicaIdentity, decode};
 use crate::publication::adoption::{AdoptionStep, CopiedColumn, CopySnapshot, Marker, ROW_PREFIX};
 
 /// The memory limit for changes that wait for the copy of a new table, summed over all tables.
@@ -257,7 +257,7 @@ impl PgoutputAssembler {
         let Some(copy) = &mut self.adoptions.copy else {
             return Ok(());
         };
-        let Ok(LogicalMessage::Insert { new, .. }) = decode(&transcoded.payload) else {
+        let Ok(PgoutputMessage::Insert { new, .. }) = decode(&transcoded.payload) else {
             return Err(unexpected_message_error(
                 "a copied row that is not a valid Insert message",
                 "an Insert message",

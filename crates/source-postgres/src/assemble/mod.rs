@@ -44,7 +44,7 @@ use self::tables::StreamTables;
 use super::error::PostgresError;
 use super::monitor::lookup::{CatalogLookup, LookupAnswer};
 use super::pgoutput::encoding::{Encoding, TranscodedMessage, Transcoder};
-use super::pgoutput::{LogicalMessage, decode};
+use super::pgoutput::{PgoutputMessage, decode};
 use super::publication::adoption::is_add_table_message_prefix;
 use super::start::same_log_check::{SameLogCheck, SameLogStatus, log_identity_marker_of_message};
 use super::stream::socket::BACKLOG_LAG;
@@ -370,7 +370,7 @@ impl PgoutputAssembler {
         let message = decode(payload).map_err(|source| PostgresError::Decode { lsn: start, source })?;
         let parts = |operation, old, new| RawRowChange { operation, old, new };
         match message {
-            LogicalMessage::Message {
+            PgoutputMessage::Message {
                 transactional: true,
                 lsn,
                 prefix,
@@ -379,7 +379,7 @@ impl PgoutputAssembler {
                 self.process_add_table_message(lsn, prefix, &content)?;
                 self.deferred = self.lookup.is_some().then(|| (start, sent_us, received.clone()));
             }
-            LogicalMessage::Message {
+            PgoutputMessage::Message {
                 transactional: true,
                 lsn,
                 prefix,
@@ -390,7 +390,7 @@ impl PgoutputAssembler {
                     self.advance_past_change(lsn, index);
                 }
             }
-            LogicalMessage::Message {
+            PgoutputMessage::Message {
                 transactional: false,
                 lsn,
                 prefix,
@@ -400,22 +400,22 @@ impl PgoutputAssembler {
                     self.emit_or_skip_logical_message(lsn, None, sent_us, prefix, content);
                 }
             }
-            LogicalMessage::Insert { relation, new } => {
+            PgoutputMessage::Insert { relation, new } => {
                 self.process_row_change(start, relation, parts(Operation::Insert, None, Some(new)))?;
             }
-            LogicalMessage::Update { relation, old, new } => {
+            PgoutputMessage::Update { relation, old, new } => {
                 self.process_row_change(start, relation, parts(Operation::Update, old, Some(new)))?;
             }
-            LogicalMessage::Delete { relation, old } => {
+            PgoutputMessage::Delete { relation, old } => {
                 self.process_row_change(start, relation, parts(Operation::Delete, Some(old), None))?;
             }
             // Each truncated table counts as a separate change, so that a position can lie between two tables.
-            LogicalMessage::Truncate { relations, .. } => {
+            PgoutputMessage::Truncate { relations, .. } => {
                 for relation in relations {
                     self.process_row_change(start, relation, parts(Operation::Truncate, None, None))?;
                 }
             }
-            LogicalMessage::Begin {
+            PgoutputMessage::Begin {
                 final_lsn,
                 commit_time_us,
                 xid,
@@ -423,13 +423,13 @@ impl PgoutputAssembler {
                 self.lag = Duration::from_micros(u64::try_from(sent_us.saturating_sub(commit_time_us)).unwrap_or(0));
                 self.begin_transaction(final_lsn, commit_time_us, xid)?;
             }
-            LogicalMessage::Commit { end_lsn, .. } => self.commit_transaction(end_lsn)?,
-            LogicalMessage::Relation(relation) => {
+            PgoutputMessage::Commit { end_lsn, .. } => self.commit_transaction(end_lsn)?,
+            PgoutputMessage::Relation(relation) => {
                 let is_reread = self.unit.as_ref().is_some_and(|unit| unit.done);
                 self.lookup = self.tables.register_relation(&relation, is_reread);
             }
-            LogicalMessage::Type { id, schema, name } => self.tables.relations.register_type(id, schema, name),
-            LogicalMessage::Origin { lsn, name } => {
+            PgoutputMessage::Type { id, schema, name } => self.tables.relations.register_type(id, schema, name),
+            PgoutputMessage::Origin { lsn, name } => {
                 if let Some(unit) = &mut self.unit {
                     let name = name.to_owned();
                     unit.origin = Some(Arc::new(ReplicationOrigin { name, lsn }));

@@ -29,7 +29,7 @@ const RESTART_IDENTITY: u8 = 2;
 
 /// One pgoutput message. Times are in Unix microseconds.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum LogicalMessage<'p> {
+pub(crate) enum PgoutputMessage<'p> {
     Begin {
         /// The LSN of the commit record, which identifies the transaction.
         final_lsn: Lsn,
@@ -176,7 +176,7 @@ pub enum DecodeError {
 /// The payload is not exactly one message of protocol version 1. Messages of prepared and streamed transactions have
 /// their own errors.
 #[inline(always)]
-pub(crate) fn decode(payload: &Bytes) -> Result<LogicalMessage<'_>, DecodeError> {
+pub(crate) fn decode(payload: &Bytes) -> Result<PgoutputMessage<'_>, DecodeError> {
     let mut reader = MessageReader::from_message(payload)?;
     let tag = reader.tag();
     let message = match tag.0 {
@@ -187,7 +187,7 @@ pub(crate) fn decode(payload: &Bytes) -> Result<LogicalMessage<'_>, DecodeError>
         b'U' => decode_update(&mut reader),
         b'D' => decode_delete(&mut reader),
         b'T' => decode_truncate(&mut reader),
-        b'R' => decode_relation(&mut reader).map(LogicalMessage::Relation),
+        b'R' => decode_relation(&mut reader).map(PgoutputMessage::Relation),
         b'Y' => decode_type(&mut reader),
         b'O' => decode_origin(&mut reader),
         b'b' | b'P' | b'K' | b'r' | b'p' => Err(DecodeError::TwoPhase { tag }),
@@ -198,16 +198,16 @@ pub(crate) fn decode(payload: &Bytes) -> Result<LogicalMessage<'_>, DecodeError>
     Ok(message)
 }
 
-fn decode_begin<'p>(reader: &mut MessageReader<'p>) -> Result<LogicalMessage<'p>, DecodeError> {
-    Ok(LogicalMessage::Begin {
+fn decode_begin<'p>(reader: &mut MessageReader<'p>) -> Result<PgoutputMessage<'p>, DecodeError> {
+    Ok(PgoutputMessage::Begin {
         final_lsn: reader.read_lsn("final LSN")?,
         commit_time_us: reader.read_time_us("commit time")?,
         xid: reader.read_u32("transaction id")?,
     })
 }
 
-fn decode_commit<'p>(reader: &mut MessageReader<'p>) -> Result<LogicalMessage<'p>, DecodeError> {
-    Ok(LogicalMessage::Commit {
+fn decode_commit<'p>(reader: &mut MessageReader<'p>) -> Result<PgoutputMessage<'p>, DecodeError> {
+    Ok(PgoutputMessage::Commit {
         flags: reader.read_u8("flags")?,
         commit_lsn: reader.read_lsn("commit LSN")?,
         end_lsn: reader.read_lsn("end LSN")?,
@@ -215,8 +215,8 @@ fn decode_commit<'p>(reader: &mut MessageReader<'p>) -> Result<LogicalMessage<'p
     })
 }
 
-fn decode_origin<'p>(reader: &mut MessageReader<'p>) -> Result<LogicalMessage<'p>, DecodeError> {
-    Ok(LogicalMessage::Origin {
+fn decode_origin<'p>(reader: &mut MessageReader<'p>) -> Result<PgoutputMessage<'p>, DecodeError> {
+    Ok(PgoutputMessage::Origin {
         lsn: reader.read_lsn("origin LSN")?,
         name: reader.read_c_string("origin name")?,
     })
@@ -251,18 +251,18 @@ fn decode_relation<'p>(reader: &mut MessageReader<'p>) -> Result<RelationMessage
     })
 }
 
-fn decode_type<'p>(reader: &mut MessageReader<'p>) -> Result<LogicalMessage<'p>, DecodeError> {
-    Ok(LogicalMessage::Type {
+fn decode_type<'p>(reader: &mut MessageReader<'p>) -> Result<PgoutputMessage<'p>, DecodeError> {
+    Ok(PgoutputMessage::Type {
         id: reader.read_u32("type id")?,
         schema: reader.read_c_string("schema name")?,
         name: reader.read_c_string("type name")?,
     })
 }
 
-fn decode_insert<'p>(reader: &mut MessageReader<'p>) -> Result<LogicalMessage<'p>, DecodeError> {
+fn decode_insert<'p>(reader: &mut MessageReader<'p>) -> Result<PgoutputMessage<'p>, DecodeError> {
     let relation = reader.read_u32("relation id")?;
     match reader.read_u8("tuple kind")? {
-        b'N' => Ok(LogicalMessage::Insert {
+        b'N' => Ok(PgoutputMessage::Insert {
             relation,
             new: reader.read_tuple()?,
         }),
@@ -270,7 +270,7 @@ fn decode_insert<'p>(reader: &mut MessageReader<'p>) -> Result<LogicalMessage<'p
     }
 }
 
-fn decode_update<'p>(reader: &mut MessageReader<'p>) -> Result<LogicalMessage<'p>, DecodeError> {
+fn decode_update<'p>(reader: &mut MessageReader<'p>) -> Result<PgoutputMessage<'p>, DecodeError> {
     let relation = reader.read_u32("relation id")?;
     let mut kind = reader.read_u8("tuple kind")?;
     let mut old = None;
@@ -279,7 +279,7 @@ fn decode_update<'p>(reader: &mut MessageReader<'p>) -> Result<LogicalMessage<'p
         kind = reader.read_u8("tuple kind")?;
     }
     match kind {
-        b'N' => Ok(LogicalMessage::Update {
+        b'N' => Ok(PgoutputMessage::Update {
             relation,
             old,
             new: reader.read_tuple()?,
@@ -288,10 +288,10 @@ fn decode_update<'p>(reader: &mut MessageReader<'p>) -> Result<LogicalMessage<'p
     }
 }
 
-fn decode_delete<'p>(reader: &mut MessageReader<'p>) -> Result<LogicalMessage<'p>, DecodeError> {
+fn decode_delete<'p>(reader: &mut MessageReader<'p>) -> Result<PgoutputMessage<'p>, DecodeError> {
     let relation = reader.read_u32("relation id")?;
     let kind = reader.read_u8("tuple kind")?;
-    Ok(LogicalMessage::Delete {
+    Ok(PgoutputMessage::Delete {
         relation,
         old: decode_old_tuple(reader, kind)?,
     })
@@ -305,22 +305,22 @@ fn decode_old_tuple(reader: &mut MessageReader<'_>, kind: u8) -> Result<OldTuple
     }
 }
 
-fn decode_truncate<'p>(reader: &mut MessageReader<'p>) -> Result<LogicalMessage<'p>, DecodeError> {
+fn decode_truncate<'p>(reader: &mut MessageReader<'p>) -> Result<PgoutputMessage<'p>, DecodeError> {
     let count = reader.read_u32("relation count")?;
     let options = reader.read_flags("options", CASCADE | RESTART_IDENTITY)?;
     let mut relations = Vec::new();
     for _ in 0..count {
         relations.push(reader.read_u32("relation id")?);
     }
-    Ok(LogicalMessage::Truncate {
+    Ok(PgoutputMessage::Truncate {
         relations,
         cascade: options & CASCADE != 0,
         restart_identity: options & RESTART_IDENTITY != 0,
     })
 }
 
-fn decode_logical_message<'p>(reader: &mut MessageReader<'p>) -> Result<LogicalMessage<'p>, DecodeError> {
-    Ok(LogicalMessage::Message {
+fn decode_logical_message<'p>(reader: &mut MessageReader<'p>) -> Result<PgoutputMessage<'p>, DecodeError> {
+    Ok(PgoutputMessage::Message {
         transactional: reader.read_flags("flags", TRANSACTIONAL)? & TRANSACTIONAL != 0,
         lsn: reader.read_lsn("LSN")?,
         prefix: reader.read_c_string("prefix")?,
@@ -343,14 +343,14 @@ mod tests {
         let payload = Bytes::from_static(b"M\x01\0\0\0\0\0\0\0\x07outbox\0\0\0\0\x03\xFF\0a");
         let content = payload.slice(payload.len() - 3..);
         let message = decode(&payload).unwrap();
-        let expected = LogicalMessage::Message {
+        let expected = PgoutputMessage::Message {
             transactional: true,
             lsn: Lsn(7),
             prefix: "outbox",
             content,
         };
         assert_eq!(message, expected);
-        let LogicalMessage::Message { content, .. } = message else {
+        let PgoutputMessage::Message { content, .. } = message else {
             unreachable!()
         };
         assert_eq!(content.as_ptr_range().end, payload.as_ptr_range().end);
@@ -438,7 +438,7 @@ mod tests {
             let relations = vec![7, 256];
             assert_eq!(
                 decode(&payload),
-                Ok(LogicalMessage::Truncate {
+                Ok(PgoutputMessage::Truncate {
                     relations,
                     cascade,
                     restart_identity
@@ -457,8 +457,8 @@ mod tests {
         fn decoding_never_allocates_more_entries_than_the_payload_has_bytes(tag in prop::sample::select(b"RT".to_vec()), body: Vec<u8>) {
             let payload = Bytes::from([&[tag], body.as_slice()].concat());
             match decode(&payload) {
-                Ok(LogicalMessage::Truncate { relations, .. }) => prop_assert!(relations.capacity() <= payload.len()),
-                Ok(LogicalMessage::Relation(relation)) => prop_assert!(relation.columns.capacity() <= payload.len()),
+                Ok(PgoutputMessage::Truncate { relations, .. }) => prop_assert!(relations.capacity() <= payload.len()),
+                Ok(PgoutputMessage::Relation(relation)) => prop_assert!(relation.columns.capacity() <= payload.len()),
                 _ => {}
             }
         }

@@ -174,7 +174,7 @@ mod tests {
     use tailpost_core::row::ColumnKind;
 
     use super::*;
-    use crate::pgoutput::{LogicalMessage, decode};
+    use crate::pgoutput::{PgoutputMessage, decode};
 
     fn relations() -> Relations {
         Relations::new("db".to_owned())
@@ -285,7 +285,7 @@ mod tests {
     fn a_domain_column_gets_the_kind_of_its_base_type() {
         let mut relations = relations();
         let payload = Bytes::from_static(b"Y\0\0\x41\x68\0bytea\0");
-        let Ok(LogicalMessage::Type { id, schema, name }) = decode(&payload) else {
+        let Ok(PgoutputMessage::Type { id, schema, name }) = decode(&payload) else {
             panic!()
         };
         relations.register_type(id, schema, name);
@@ -326,7 +326,7 @@ mod tests {
                 payload.extend((-1_i32).to_be_bytes());
             }
             let payload = Bytes::from(payload);
-            let Ok(LogicalMessage::Relation(message)) = decode(&payload) else { panic!() };
+            let Ok(PgoutputMessage::Relation(message)) = decode(&payload) else { panic!() };
             let mut relations = relations();
             let first = relations.register_relation(&message).clone();
             prop_assert_eq!(first.columns.len(), ids.len());

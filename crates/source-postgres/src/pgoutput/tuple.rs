@@ -202,7 +202,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::pgoutput::{LogicalMessage, decode};
+    use crate::pgoutput::{PgoutputMessage, decode};
 
     fn table(columns: &[(&str, ColumnKind, bool)]) -> Table {
         let columns = columns.iter().map(|&(name, kind, key)| Column {
@@ -226,7 +226,7 @@ mod tests {
     fn tuple(count: u16, cells: &[u8]) -> Tuple {
         let payload = Bytes::from([b"I\0\0\0\x01N".as_slice(), &count.to_be_bytes(), cells].concat());
         match decode(&payload).unwrap() {
-            LogicalMessage::Insert { new, .. } => new,
+            PgoutputMessage::Insert { new, .. } => new,
             other => panic!("{other:?}"),
         }
     }
@@ -318,7 +318,7 @@ mod tests {
             let payload = Bytes::from([b"D\0\0\0\x01K".as_slice(), &count.to_be_bytes(), &cells].concat());
             let columns = [("c", ColumnKind::Binary, true), ("d", ColumnKind::Text, false)];
             let table = table(&columns.into_iter().cycle().take(column_count).collect::<Vec<_>>());
-            if let Ok(LogicalMessage::Delete { old, .. }) = decode(&payload) {
+            if let Ok(PgoutputMessage::Delete { old, .. }) = decode(&payload) {
                 let row = old.to_row(&table);
                 prop_assert!(row.is_ok_and(|row| row.values.len() == column_count) || column_count > 0);
             }

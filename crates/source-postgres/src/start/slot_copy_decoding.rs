@@ -14,7 +14,7 @@ use super::same_log_check::{SameLogCheck, SameLogStatus, log_identity_marker_of_
 use crate::connection::client::ReplicationClient;
 use crate::connection::control::{quote_identifier, quote_literal};
 use crate::error::PostgresError;
-use crate::pgoutput::{LogicalMessage, decode};
+use crate::pgoutput::{PgoutputMessage, decode};
 
 const TRIAL_TIME: Duration = Duration::from_secs(10);
 
@@ -96,7 +96,7 @@ fn parse_log_identity_marker(message: &Bytes) -> Option<Landmark> {
         return Some(log_identity_marker_of_message(end, message));
     }
     match decode(message).ok()? {
-        LogicalMessage::Begin {
+        PgoutputMessage::Begin {
             final_lsn: commit,
             commit_time_us: time_us,
             xid,

@@ -8,7 +8,7 @@ use tailpost_core::position::{Position, PublicationRevision, ReaderIdentity, Slo
 use tailpost_core::report::finding::Finding;
 use tailpost_core::scope::Scope;
 use tailpost_core::status::SourceStatus;
-use tailpost_stores::traces::EarlierRunTrace;
+use tailpost_stores::earlier_runs::EarlierRunTrace;
 
 use super::decision::StartFacts;
 use super::recovery_flag::RecoveryFlagHistory;

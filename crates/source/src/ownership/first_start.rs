@@ -6,7 +6,7 @@ use tailpost_config::CheckpointConfig;
 use tailpost_core::position::{Position, ReaderIdentity, SlotIdentity};
 use tailpost_core::report::finding::Finding;
 use tailpost_core::report::shell::quote_for_shell;
-use tailpost_stores::traces::{EarlierRunTrace, StateFileKind, TraceOrigin};
+use tailpost_stores::earlier_runs::{EarlierRunTrace, StateFileKind, TraceOrigin};
 
 use super::{OwnerEvidence, PipelineIdentity, ReaderRole};
 use crate::error::{Remedies, RemedyKind};

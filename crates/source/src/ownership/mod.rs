@@ -33,7 +33,7 @@ use tailpost_core::position::{
 };
 use tailpost_core::report::shell::pipeline_arguments;
 use tailpost_core::scope::Scope;
-use tailpost_stores::traces::{EarlierRunSearch, FoundTraces, StateFileKind};
+use tailpost_stores::earlier_runs::{EarlierRunSearch, FoundTraces, StateFileKind};
 use tokio::time::timeout;
 pub use unsent_rows::UnsentRows;
 

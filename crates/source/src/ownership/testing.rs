@@ -8,7 +8,7 @@ use std::path::Path;
 use RecoveryOverride::{AcceptGap, FromSlot, Nothing};
 use tailpost_config as config;
 use tailpost_core::position::{Lsn, PostgresPosition, SlotIdentity};
-use tailpost_stores::traces::{EarlierRunTrace, TraceOrigin, TracedCheckpoint};
+use tailpost_stores::earlier_runs::{EarlierRunTrace, TraceOrigin, TracedCheckpoint};
 
 use super::*;
 use crate::OwnershipError;

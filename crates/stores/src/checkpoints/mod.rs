@@ -1,6 +1,6 @@
 //! The stores for a checkpoint: a file, a Kafka topic, a table, Redis or NATS. Each implements [`CheckpointStore`].
 //!
-//! The relay's `supervisor/saver.rs` decides when to save.
+//! The relay's `supervisor/checkpoint_saver.rs` decides when to save.
 
 mod checkpoint_owner;
 mod document;

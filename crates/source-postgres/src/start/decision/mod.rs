@@ -6,7 +6,7 @@ use tailpost_config::{PostgresStart, SlotKind};
 use tailpost_core::position::{LogPosition, Lsn, Position, PostgresPosition, SlotIdentity};
 use tailpost_source::ownership::{EarlierRuns, LockHolder, PipelineIdentity};
 use tailpost_source::{OwnershipError, RecoveryOverride};
-use tailpost_stores::traces::EarlierRunTrace;
+use tailpost_stores::earlier_runs::EarlierRunTrace;
 
 use super::ownership::SlotAdmission;
 use super::setup::{ClusterFacts, check_same_server};
