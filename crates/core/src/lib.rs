@@ -4,8 +4,9 @@
 //!
 //! An application commits an order, and in the same transaction a row in its outbox table.
 //!
-//! 1. **A source decodes the log.** Each database has an adapter, such as `PostgresSource` in `crates/source-postgres`. It turns
-//!    the row into a [`ChangeEvent`](event::ChangeEvent), which looks the same for every database. The event holds a
+//! 1. **A source decodes the log.** Each database has an adapter, such as `PostgresSource` in `crates/source-postgres`. Its
+//!    decoder is `pgoutput` there, and the crate `binlog` serves MySQL. The adapter's module `assemble` turns
+//!    the decoded row into a [`ChangeEvent`](event::ChangeEvent), which looks the same for every database. The event holds a
 //!    [`Change`](event::Change): here a [`RowChange`](event::RowChange), and for `pg_logical_emit_message` a
 //!    [`LogMessage`](event::LogMessage). The source hands events over in a [`LogBatch`](batch::LogBatch), with the
 //!    [`Position`](position::Position) at which to resume after them.
@@ -19,7 +20,8 @@
 //!    position. `supervisor/checkpoint_saver.rs` in `crates/relay` saves that position in one of the checkpoint stores of `crates/stores`.
 //! 5. **The source confirms the saved position.** Only now may the database forget that part of its log.
 //!
-//! After a crash, the source resumes at the checkpoint. So an event may be redelivered, but is never lost.
+//! After a crash, the source resumes at the checkpoint. So an event may be redelivered, but is never lost. With `exactly_once`,
+//! the sink itself stores the checkpoint, in one transaction with the records, and nothing is redelivered.
 //!
 //! [`PipelineStatus`](status::PipelineStatus) shows each step to operators, and [`report`] has the types of errors and findings
 //! that they read. `docs/architecture.md` has the crates, and the rules that may never break.

@@ -1,4 +1,4 @@
-//! Learns which pipeline file replaces a poller, for `tailpost init`.
+//! Learns the settings of a new pipeline file, for `tailpost init`. The file replaces a poller: the application's own relay.
 //!
 //! Columns, rows and records go in, and settings and warnings come out. Nothing here reads a server, a file or a variable.
 //!

@@ -2,7 +2,8 @@
 //!
 //! A reader has its own connection, and saves no checkpoint. So the pipeline may be running.
 //!
-//! Begin with [`scan`]. [`read_back`] reads a target, and [`test_log`] imitates a log for `tailpost test`.
+//! Begin with [`scan`], which builds records and sends nothing. [`read_back`] reads a target, and
+//! [`test_log`] imitates a log for `tailpost test`.
 
 pub mod comparison;
 pub mod dead_letters;

@@ -1,4 +1,5 @@
-//! The Kafka sink. Begin with [`KafkaSink`]. The module `record_producer` is its seam to the producer.
+//! The Kafka sink. Begin with [`KafkaSink`]. It sends through the trait in `record_producer`, which two producers implement:
+//! `librdkafka` is the default, and `direct` speaks the protocol itself.
 //!
 //! A producer retries temporary failures in order and without a limit. A failure that it reports is therefore final,
 //! and ends the session: later records must not overtake the failed record.

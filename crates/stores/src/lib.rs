@@ -1,7 +1,8 @@
 //! Everything that tailpost keeps over a restart: checkpoints, dead letters, the audit log, sequence numbers and the
 //! notes of delivered rows.
 //!
-//! Begin with [`checkpoints`]. [`state_files`] names the files of the state directory.
+//! Begin with [`checkpoints`]. [`state_files`] names the files of the state directory, and [`shared`] keeps state on a server
+//! instead. [`earlier_runs`] searches all of these for traces of a pipeline, and [`leftovers`] removes them.
 
 mod atomic_file;
 pub mod audit;
