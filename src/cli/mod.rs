@@ -269,7 +269,7 @@ fn load_pipeline_files(paths: &[PathBuf]) -> Result<Vec<LoadedPipeline>, ExitCod
     print_load_warnings_or_errors(config::load_all(paths, &ProcessEnvironment))
 }
 
-/// Shows the notes or the violations of pipeline files on stderr. `validate`, `check` and `run` show slips in their own ways.
+/// Shows the notes or the violations of pipeline files on stderr. `validate`, `check` and `run` show lints in their own ways.
 fn print_load_warnings_or_errors(
     result: Result<Vec<LoadedPipeline>, config::ConfigErrors>,
 ) -> Result<Vec<LoadedPipeline>, ExitCode> {

@@ -86,7 +86,7 @@ impl Change {
         }
     }
 
-    /// Marks the change as only partly readable. If the change already has flaws, this flaw is added to them.
+    /// Marks the change as only partly readable. If the change already has such reasons, this one is added to them.
     pub fn with_unreadable_reason(self, reason: UnreadableReason) -> Self {
         match self {
             Self::Oversized(_) => self,
@@ -143,7 +143,7 @@ pub struct UnreadableReason {
 }
 
 impl UnreadableReason {
-    /// Whether the flaw affects any of these columns.
+    /// Whether the reason affects any of these columns.
     pub fn affects_any_column(&self, names: &[String]) -> bool {
         let is_affected = |name| self.columns.as_ref().is_none_or(|columns| columns.contains(name));
         names.iter().any(is_affected)

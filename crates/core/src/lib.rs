@@ -5,8 +5,8 @@
 //! An application commits an order, and in the same transaction a row in its outbox table.
 //!
 //! 1. **A source decodes the log.** Each database has an adapter, such as `PostgresSource` in `crates/source-postgres`. Its
-//!    decoder is `pgoutput` there, and the crate `binlog` serves MySQL. The adapter's module `assemble` turns
-//!    the decoded row into a [`ChangeEvent`](event::ChangeEvent), which looks the same for every database. The event holds a
+//!    decoder is `pgoutput` there, and the crate `binlog` serves MySQL. The adapter's module `assemble` turns the decoded row
+//!    into a [`ChangeEvent`](event::ChangeEvent), which looks the same for every database. The event holds a
 //!    [`Change`](event::Change): here a [`RowChange`](event::RowChange), and for `pg_logical_emit_message` a
 //!    [`LogMessage`](event::LogMessage). The source hands events over in a [`LogBatch`](batch::LogBatch), with the
 //!    [`Position`](position::Position) at which to resume after them.

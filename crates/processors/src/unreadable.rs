@@ -5,7 +5,7 @@ use tailpost_core::event::{ChangeEvent, SelectedAs, UnreadableReason};
 use super::{AnyProcessor, EventProblem, ProcessError, ProcessEvent, ProcessOutcome, ProcessorChain, StepOutcome};
 
 impl ProcessorChain {
-    /// Whether this flaw makes an event invalid. An outbox event needs only the columns that the processors read. A
+    /// Whether this reason makes an event invalid. An outbox event needs only the columns that the processors read. A
     /// change of an ordinary table needs all columns.
     pub fn is_event_invalidated_by(&self, reason: &UnreadableReason, selection: SelectedAs) -> bool {
         let reads_it = |processor: &AnyProcessor| match processor {
@@ -17,7 +17,7 @@ impl ProcessorChain {
         selection == SelectedAs::Table || self.processors.iter().any(reads_it)
     }
 
-    /// Processes a partly readable event as usual if no flaw matters. Otherwise the event is invalid, unless a filter
+    /// Processes a partly readable event as usual if no reason matters. Otherwise the event is invalid, unless a filter
     /// drops it for another reason.
     #[cold]
     pub(super) fn process_partly_unreadable_event(

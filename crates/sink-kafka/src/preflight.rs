@@ -313,7 +313,7 @@ fn has_dynamic_topics(kafka: &config::KafkaConfig, pipeline: &config::Pipeline) 
         })
 }
 
-/// Compares the transaction timeout with the broker's maximum. A probe transaction would fence a running instance.
+/// Compares the transaction timeout with the broker's maximum. A test transaction would fence a running instance.
 fn check_transaction_timeout(admin: &KafkaAdmin, kafka: &config::KafkaConfig, broker: i32) -> Option<Finding> {
     let limit: u128 = fetch_settings(admin, SettingsResource::Broker, broker)
         .ok()?

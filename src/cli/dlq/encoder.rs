@@ -22,7 +22,7 @@ pub(super) struct ReplayEncoder {
 }
 
 impl ReplayEncoder {
-    /// `time_limit` is the time limit for each answer of the registry.
+    /// `time_limit` applies to each answer of the registry.
     pub(super) fn new(pipeline: &Pipeline, time_limit: Duration) -> Self {
         Self {
             step: EncodingStep::new(&pipeline.sink),

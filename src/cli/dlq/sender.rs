@@ -45,7 +45,7 @@ struct SinkSession {
 }
 
 impl ReplaySender {
-    /// `time_limit` is the time limit for delivering one record.
+    /// `time_limit` applies to delivering one record.
     pub(super) fn new(pipeline: &Pipeline, time_limit: Duration) -> Self {
         Self {
             parts: SinkFactory::for_replay(pipeline),

@@ -32,7 +32,7 @@ impl<'t> Expectation<'t> {
         Ok(Self { line, record })
     }
 
-    /// The line has the form `FATE[: REASON[: PART OF THE ERROR]]`.
+    /// The line has the form `OUTCOME[: REASON[: PART OF THE ERROR]]`.
     fn matches_unpublished_result(&self, result: &EventResult) -> bool {
         let EventResult::Unpublished { outcome, error } = result else {
             return false;

@@ -1,7 +1,7 @@
 //! Decides whether a refill needs an operator, and predicts that for a later gap. This module does no I/O.
 //!
 //! Without an operator, each row that a refill sends must be an event of the gap or a repeat, and each key must get its
-//! events in their order and end with the newest. Whatever the facts cannot show is a risk, and any doubt halts.
+//! events in their order and end with the newest. Whatever the facts cannot show is a risk, and any risk halts.
 
 use std::time::Duration;
 

@@ -1,6 +1,6 @@
-//! Finds slips in the templates of a pipeline file, and corrects their text.
+//! Finds likely mistakes in the templates of a pipeline file, and corrects their text.
 //!
-//! Nearly any text is a valid template, so a slip is only a warning. The rules get the names of the known fields: first
+//! Nearly any text is a valid template, so a lint is only a warning. The rules get the names of the known fields: first
 //! those from the file, and later a table's columns. They work on the text as written, which has no variable's value.
 
 mod json;

@@ -129,7 +129,7 @@ impl OutboxFields {
             .collect()
     }
 
-    /// The slips in templates that only a table's columns show. Each text follows the table's name.
+    /// The lints of templates that only a table's columns show. Each text follows the table's name.
     pub fn describe_lints_with_columns<'c>(&'c self, columns: impl Iterator<Item = &'c str>) -> Vec<String> {
         let named = self.field_names();
         let all = Vec::from_iter(columns.chain(named.iter().copied()));

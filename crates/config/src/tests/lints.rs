@@ -1,4 +1,4 @@
-//! Slips in whole files.
+//! Lints of whole files.
 
 use super::*;
 

@@ -59,7 +59,7 @@ impl ConnectWorker {
         is_worker.then_some(worker).ok_or(InputError::NoWorker)
     }
 
-    /// Also reports the doubts about each converter that the connector leaves to the worker.
+    /// Also reports the risks of each converter that the connector leaves to the worker.
     pub(super) fn add_to_conversion(self, conversion: &mut ConversionState) {
         for converter in CONVERTERS {
             let option = property_name(converter);

@@ -95,7 +95,7 @@ pub(crate) struct RelayParts<S> {
     pub chain: ProcessorChain,
     /// Builds dead letters; `None` if the pipeline does not use them.
     pub dead_letters: Option<DeadLetterBuilder>,
-    /// Whether the sink fingerprints dead letters instead of storing them, as in `tailpost tail`.
+    /// Whether the sink prints dead letters instead of storing them, as in `tailpost tail`.
     pub only_prints_dead_letters: bool,
     pub sink: S,
     pub window: InFlightWindow,

@@ -9,7 +9,7 @@ use tailpost_core::record::Record;
 
 /// The default of `proto-max-bulk-len`.
 const MAX_TEXT: usize = 512 << 20;
-/// Debezium Server's stand-in for a missing key or value in a compact entry.
+/// Debezium Server's dummy value for a missing key or value in a compact entry.
 pub const ABSENT_IN_REDIS: &[u8] = b"default";
 
 pub(super) fn stream_key(config: &RedisConfig, topic: &str) -> String {

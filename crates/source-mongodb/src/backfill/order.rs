@@ -13,7 +13,7 @@ use tailpost_source::TableError;
 use crate::{Collection, MongodbError, MongodbServer};
 
 pub(super) const KEY: &str = MongodbSourceConfig::KEY;
-/// The most documents that are searched for a uncertain order.
+/// The most documents that are searched for an uncertain order.
 const MAX_SEARCHED: u32 = 1_000_000;
 
 pub(crate) struct DocumentOrder {

@@ -2,7 +2,7 @@
 //!
 //! information_schema shows a table only as it is now. So the position stores the columns of the selected tables, and
 //! each DDL statement in the binlog updates them. If no columns are stored, tailpost undoes later DDL on the current
-//! table, or replays earlier DDL. An uncertain column name is never guessed: the row is marked with a flaw instead.
+//! table, or replays earlier DDL. An uncertain column name is never guessed: the row is marked as unreadable instead.
 //!
 //! | module | its part |
 //! |---|---|

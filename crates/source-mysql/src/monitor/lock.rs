@@ -31,7 +31,7 @@ const MAX_CHECK_AGE: Duration = Duration::from_secs(8);
 
 const TAKING: &str = "take the pipeline's lock";
 
-/// A further lock beside the identity lock, which an instance without a checkpoint holds until it has chosen its start position.
+/// A further lock beside the identity locks, which an instance without a checkpoint holds until it has chosen its start position.
 /// If the instance ends before that, it has sent nothing, and its stand-by may make the first start.
 const WITHOUT_POSITION: i64 = 0;
 
@@ -93,7 +93,7 @@ impl PipelineLock {
             .await?;
         let seen = LockVerifiedAt::now();
         let name = quote_literal(&self.name);
-        // The identity lock comes first, so that nobody sees the lock without it. Wait up to one second for the lock, because our
+        // The identity locks come first, so that nobody sees the pipeline's lock without them. Wait up to one second for the lock, because our
         // own previous connection may still be closing.
         let identity_locks = self
             .identity_locks
@@ -284,7 +284,7 @@ impl HeldLock {
     }
 }
 
-/// The SQL for the name of an identity lock's lock. A named lock has one holder, so the name includes the connection's id.
+/// The SQL for the name of an identity lock. A named lock has one holder, so the name includes the connection's id.
 fn identity_lock_name_sql(number: i64, connection: &str) -> String {
     format!("CONCAT('tailpost.{number:016x}.', COALESCE({connection}, 0))")
 }

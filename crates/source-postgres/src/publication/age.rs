@@ -15,7 +15,7 @@ use crate::connection::control::ControlConnection;
 use crate::error::PostgresError;
 use crate::start::slot_copy_decoding::decode_from_slot_copy;
 
-/// The number of changes that the trial decodes. Rows older than the publication come first, so a short trial is
+/// The number of changes that the probe decodes. Rows older than the publication come first, so a short probe is
 /// enough.
 const TRIAL_CHANGES: u32 = 10_000;
 

@@ -289,7 +289,7 @@ impl<'a> SlotOwnershipCheck<'a> {
     }
 }
 
-/// Takes the identity lock's locks, which last as long as the connection. They are shared, so nobody waits for them.
+/// Takes the identity locks, which last as long as the connection. They are shared, so nobody waits for them.
 pub(crate) async fn take_identity_locks(
     client: &mut ReplicationClient,
     identity_locks: &IdentityLocks,

@@ -1,7 +1,7 @@
 //! Reports the difference between the tables that a pipeline selects and the changes that the database's log can carry.
 //!
 //! Each source makes a [`TableCoverageResult`] at its start and while it runs. [`TableCoverageReport`] turns comparisons into readiness, and
-//! logs each finding once. `tailpost check` fingerprints the same comparison.
+//! logs each finding once. `tailpost check` prints the same comparison.
 
 pub mod dev_catch_up;
 pub mod renamed_outboxes;

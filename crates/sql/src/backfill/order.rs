@@ -10,7 +10,7 @@ use tailpost_source::{SourceError, SqlDialect, TableError};
 use super::key_query::PAGE_ROWS;
 use crate::{ColumnUse, TableConnection, TableDescription};
 
-/// The most rows that are searched for a uncertain order.
+/// The most rows that are searched for an uncertain order.
 const MAX_SEARCHED: u64 = 1_000_000;
 
 #[derive(Debug)]

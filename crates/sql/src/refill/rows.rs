@@ -133,7 +133,7 @@ impl TableToBackfill {
         };
         let mut later = table.at_least_condition(at, &table.key_text(at, &first)?);
         if !table.key.contains(&at) {
-            // A uncertain row without a place in the order must stop the refill.
+            // An uncertain row without a place in the order must stop the refill.
             later = format!("{later} OR {column} IS NULL AND {}", self.wanted);
         }
         self.wanted = join_with_and([Some(later), table.published.clone()]);

@@ -49,7 +49,7 @@ pub struct NoteSection {
     pub times: RowTimes,
     /// The rows that were sent without a schema.
     fingerprints: Vec<u8>,
-    /// The other rows. Each fingerprint is followed by the row's schema schema references.
+    /// The other rows. Each fingerprint is followed by the row's schema references.
     fingerprints_with_schemas: Vec<u8>,
     /// The rows that a filter has dropped. They are not delivered, but they raise no alert.
     filtered_fingerprints: Vec<u8>,
@@ -187,7 +187,7 @@ impl DeliveryNote {
         }
     }
 
-    /// The stored schema schema references of all rows, without repeats.
+    /// The stored schema references of all rows, without repeats.
     pub fn distinct_schema_refs(&self) -> HashSet<&[u8]> {
         let rows = self
             .sections
@@ -218,7 +218,7 @@ impl DeliveryNote {
         note
     }
 
-    /// Gives each delivered row the schema schema references that it has in the note from which it was copied.
+    /// Gives each delivered row the schema references that it has in the note from which it was copied.
     pub fn with_schema_refs_from(&self, original: &Self) -> Self {
         let mut note = Self::default();
         for section in &self.sections {
