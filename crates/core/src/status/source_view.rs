@@ -106,16 +106,18 @@ impl SourceStatus {
                 status.clear_access_denied(access);
             }
         }
-        if !matches!(self.0.state(), State::StandBy { reason: known } if known == reason) {
+        let is_new = !matches!(self.0.state(), State::StandBy { reason: known } if known == reason);
+        // The state comes first: a script that has read the log line may ask for it at once.
+        self.0.enter_state(State::StandBy { reason: reason.clone() });
+        if is_new {
             tracing::warn!(reason, "standing by");
         }
-        self.0.enter_state(State::StandBy { reason });
     }
 
     /// Logs why a step of the start waits. The pipeline is not ready for that reason while the result lives.
     pub fn report_why_start_waits(&self, reason: String) -> StartObstacle<'_> {
+        self.0.lock_fields().start_obstacle = Some(reason.clone());
         tracing::warn!("{reason}");
-        self.0.lock_fields().start_obstacle = Some(reason);
         StartObstacle(self)
     }
 
