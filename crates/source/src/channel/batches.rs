@@ -108,7 +108,7 @@ impl BatchSender {
         }
     }
 
-    /// See [`HorizonRecorder::restart_after_gap`].
+    /// See `HorizonRecorder::restart_after_gap`.
     pub fn restart_horizons_after_gap(&mut self, horizon: Option<Horizon>, keys: HighestKeys) {
         if let Some(horizons) = &mut self.horizons {
             horizons.restart_after_gap(horizon, keys);

@@ -34,7 +34,7 @@ pub(crate) struct ObservedRows {
     pub(crate) keys: Vec<(Arc<str>, RangeInclusive<i64>)>,
 }
 
-/// The state that a monitor shares with the stream's [`HorizonRecorder`].
+/// The state that a monitor shares with the stream's `HorizonRecorder`.
 #[derive(Debug, Clone)]
 pub struct HorizonWatch(Arc<Mutex<WatchState>>);
 

@@ -214,7 +214,7 @@ impl PayloadReader {
         Ok(Some(PayloadEvent::Event(event.into())))
     }
 
-    /// Returns the next piece of an [`OversizedEvent`] event, or `None` at the end of that event.
+    /// Returns the next piece of an oversized event, or `None` at the end of that event.
     pub fn next_oversized_piece(&mut self) -> Result<Option<Vec<u8>>, BinlogError> {
         if self.unread_len == 0 {
             return Ok(None);
