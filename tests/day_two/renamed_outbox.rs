@@ -3,7 +3,7 @@
 use super::assert_ended;
 use crate::support::beds::kept_rows;
 use crate::support::relay::Relay;
-use crate::support::{Bed, Db, EditText, over_each};
+use crate::support::{Bed, DEADLINE, Db, EditText, eventually, found, over_each};
 
 const SHORT_LIVED_ROW: &str =
     "INSERT INTO moved (id, aggregate_id, payload) VALUES ('e1', '1', '1'); DELETE FROM moved WHERE id = 'e1'";
@@ -186,11 +186,17 @@ fn verify_and_remove_name_the_tables_that_they_cannot_check() {
     bed.create_like("events2", "events");
     let mut relay = bed.relay(&pipeline(&bed, ""));
     relay.start_ready();
+    let revision = |relay: &Relay| relay.position()?.reader_identity()?.file.slot.as_ref()?.revision;
+    let first = found(DEADLINE, "the first checkpoint", || revision(&relay));
     bed.app()
         .run("ALTER TABLE events2 RENAME TO moved; CREATE TABLE events2 (LIKE moved)");
     bed.app().run(SHORT_LIVED_ROW);
     relay.wait_not_captured(&[".moved`"]);
     bed.wait_done_to_the_end(&relay);
+    // While tailpost adds a table, it cannot tell a change of the publication from its own.
+    eventually(DEADLINE, "the checkpoint has the new table", || {
+        revision(&relay).is_some_and(|now| now.newest_entry > first.newest_entry && now.set_by.is_some())
+    });
     relay.stop();
     bed.app().run("DROP TABLE events2");
     bed.admin().run(&bed.fill("ALTER PUBLICATION <publication> SET TABLE events; ALTER PUBLICATION <publication> SET (publish = 'insert, update, delete')"));
