@@ -3,6 +3,8 @@
 
 use std::collections::BTreeSet;
 
+use rustix::process::Signal;
+
 use crate::support::beds::mysql::MysqlBed;
 use crate::support::load::{Load, Plan};
 use crate::support::relay::Relay;
@@ -181,11 +183,7 @@ fn with_a_stuck_sink_sigterm_exits_after_drain_timeout_or_at_a_second_sigterm(db
     relay.wait_not_ready("draining");
     // Signals within the first second count as the first one.
     eventually(DEADLINE, "a later signal ends it", || {
-        let runs = relay.runs();
-        if runs {
-            relay.sigterm();
-        }
-        !runs
+        !relay.signal_unless_ended(Signal::TERM)
     });
     assert_eq!(relay.wait_exit(DEADLINE), 1);
     assert_eq!(relay.count_log("stopped at once"), 1, "{}", relay.log());

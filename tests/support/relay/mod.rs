@@ -530,6 +530,16 @@ impl Relay {
         kill_process(Pid::from_raw(self.pid()).expect("a pid"), signal).expect("signal tailpost");
     }
 
+    /// Returns false if the process has ended. [`Self::runs`] stays true a little longer, until the log is read.
+    pub fn signal_unless_ended(&mut self, signal: Signal) -> bool {
+        let (child, _) = self.child.as_mut().expect("it was started");
+        let has_ended = child.try_wait().expect("look at tailpost").is_some();
+        if !has_ended {
+            self.signal(signal);
+        }
+        !has_ended
+    }
+
     /// Stops the process until it gets SIGCONT.
     pub fn freeze(&mut self) {
         // A freeze can begin during a save. The save's time limit then passes, and the process rightly reports that.
