@@ -122,6 +122,23 @@ fn only_a_source_itself_and_the_one_match_may_name_that_source() {
     }
 }
 
+/// The two crates with layers inside: the loop lies below its supervisor, and the data of `core` below the status.
+#[test]
+fn a_lower_module_does_not_import_the_upper_module_of_its_crate() {
+    for (lower, upper) in [
+        ("crates/relay/src/relay/", "supervisor"),
+        ("crates/core/src/", "status"),
+    ] {
+        let import = Regex::new(&format!(r"(?m)^[^/\n]*\b(?:crate|super)::(?:\{{[^}}]*)?\b{upper}\b")).unwrap();
+        let mut files = product_files();
+        files.retain(|file| file.path.starts_with(lower) && !file.path.starts_with(&format!("{lower}{upper}/")));
+        assert!(!files.is_empty());
+        for file in files {
+            assert!(!import.is_match(&file.code), "{} imports `{upper}`", file.path);
+        }
+    }
+}
+
 /// The rows of the picture under "Layers" name each crate once, and a crate imports only crates that stand below or to its left.
 #[test]
 fn the_architecture_page_shows_the_order_of_all_crates() {
