@@ -1,4 +1,4 @@
-//! What a database must do, so that a backfill can read its stored rows.
+//! The traits through which a backfill reads the stored rows of a database.
 
 use async_trait::async_trait;
 use futures_util::future::BoxFuture;

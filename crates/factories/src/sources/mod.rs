@@ -60,7 +60,7 @@ fn rows_of(config: &SourceConfig) -> Box<dyn Rows> {
     }
 }
 
-/// Only an SQL database has a clean-up.
+/// Only an SQL database has a cleanup.
 fn sql_of(config: &SourceConfig) -> Option<Arc<dyn SqlDatabase>> {
     match config {
         SourceConfig::Postgres(config) => Some(Arc::new(PostgresSource::new(config))),
@@ -123,7 +123,7 @@ pub fn check_rows<'a>(
     })
 }
 
-/// Also returns the endless task that keeps the notes. `None` if the pipeline has no clean-up.
+/// Also returns the endless task that stores the delivery records. `None` if the pipeline has no cleanup.
 pub fn cleanup_of(
     pipeline: &Pipeline,
     state_dir: &Path,

@@ -1,4 +1,4 @@
-//! What the commands ask a database. None of this changes anything on the server.
+//! The traits through which the commands query a database. Their methods change nothing on the server.
 
 use std::time::SystemTime;
 

@@ -1,4 +1,4 @@
-//! What a source must do.
+//! The traits that each source adapter implements.
 //!
 //! [`Source`] streams the log, and is all that the relay needs. Each trait in `commands.rs` serves a few commands, and
 //! `Rows` serves the backfill. One adapter type for each database, such as `PostgresSource`, implements them.

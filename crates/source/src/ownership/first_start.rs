@@ -34,7 +34,7 @@ impl EarlierRuns {
     }
 }
 
-/// What the traces say about a pipeline without a checkpoint.
+/// The conclusion from the traces of a pipeline that has no checkpoint.
 #[derive(Debug)]
 pub enum EarlierRun {
     /// No trace was found, or none was needed.
