@@ -361,7 +361,7 @@ fn a_slow_target_is_reported_with_a_remedy() {
     let words = Words {
         object: &target.url(),
         found: &format!("did not answer within {limit}"),
-        expected: "expected an answer in that time",
+        expected: "tailpost waits, as in an outage",
         remedy: "raise `retry.attempt_timeout`",
     };
     words.are_told(&mut relay, &bed.name, true);
