@@ -5,7 +5,8 @@
 read -r _ version _ < <("$1" --version)
 ! grep -qF "\"$version\"" "${0%/*}/../rust-toolchain.toml" || set -- "$@" -D warnings
 # The tests start these programs thousands of times. At a fixed address, a start need not adjust each pointer in them.
-[[ $OSTYPE != linux* ]] || set -- "$@" -C relocation-model=static
+# The compiler loads a crate of macros as a shared library, which cannot have a fixed address.
+[[ $OSTYPE != linux* || " $* " = *' --crate-type proc-macro '* ]] || set -- "$@" -C relocation-model=static
 # Clippy sees all of the library's code in the build of the unit tests.
 [[ " $* " != *' --crate-type lib '* ]] || exec "$@"
 exec clippy-driver "$@"

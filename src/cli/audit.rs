@@ -13,6 +13,7 @@ use tailpost_config as config;
 use tailpost_config::ProcessEnvironment;
 use tailpost_config::environment::OptionalSecrets;
 use tailpost_config::pipeline_names::list_files_with_pipeline_names;
+use tailpost_core::report::diagnosis;
 use tailpost_core::report::error_text::error_chain;
 use tailpost_core::report::plural::count_of;
 use tailpost_stores::audit::{
@@ -102,8 +103,10 @@ fn find_audit_logs(given: &Path, state_dir: &Path) -> Result<Vec<PathBuf>, ExitC
     );
     if logs.is_empty() {
         complain!(
-            "error: {} writes no audit log. Remedy: set `spec.audit`",
-            given.display()
+            "{}",
+            diagnosis!("error: {} writes no audit log", given.display())
+                .with_remedy("set `spec.audit`")
+                .line()
         );
         return Err(ExitCode::from(super::BAD_CONFIG));
     }

@@ -1,14 +1,17 @@
 //! `tailpost cleanup`: counts or deletes the old outbox rows that the pipeline's clean-up keeps.
 
-use std::process::ExitCode;
-
+use super::shared::output::{print_and_report_write_error, print_json};
+use super::shared::pipeline_choice::OnePipelineArguments;
+use super::shared::progress::ProgressBar;
+use super::shared::signals::stop_on_signals;
 use clap::Args;
 use serde_json::json;
+use std::process::ExitCode;
 use tailpost_cleanup::{CleanupContext, ManualCleanup, ReplayedRowsError, ReplayedSink, UnsentRowCounts};
 use tailpost_config::{LoadedPipeline, Pipeline};
 use tailpost_core::position::Position;
-use tailpost_core::report::error_text::error_chain;
 use tailpost_core::report::plural::{agree, count_of};
+use tailpost_core::report::{Failure, diagnosis};
 use tailpost_factories::sources;
 use tailpost_observe::logs::{self, LogFormat};
 use tailpost_readers::unpublished;
@@ -17,11 +20,6 @@ use tailpost_source::SourceError;
 use tailpost_stores::checkpoints::{CheckpointError, read_saved_position};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
-
-use super::shared::output::{print_and_report_write_error, print_json};
-use super::shared::pipeline_choice::OnePipelineArguments;
-use super::shared::progress::ProgressBar;
-use super::shared::signals::stop_on_signals;
 
 #[derive(Debug, Args)]
 pub(super) struct CleanupArguments {
@@ -45,7 +43,7 @@ pub(super) struct CleanupArguments {
     json: bool,
 }
 
-#[derive(Debug, thiserror::Error)]
+#[derive(Debug, thiserror::Error, Failure)]
 enum CleanupError {
     #[error(
         "the pipeline file has no `cleanup`, which says how long rows are kept: add `cleanup: {{after: 1h}}` to `spec`"
@@ -61,10 +59,8 @@ enum CleanupError {
         "`{0}` is new to the pipeline, which may still publish its rows: let the pipeline run with this file first"
     )]
     NewTable(String),
-    #[error(
-        "the pipeline last ran with other brokers or topics than this file has, so they may lack the rows. Remedy: give the \
-         pipeline's own file, or let it run with this file first"
-    )]
+    #[error("the pipeline last ran with other brokers or topics than this file has, so they may lack the rows")]
+    #[remedy("give the pipeline's own file, or let it run with this file first")]
     OtherDestinations,
     #[error(
         "cannot find the rows that the pipeline has still to publish, so nothing is deleted; start the pipeline first"
@@ -85,7 +81,7 @@ pub(super) fn run(arguments: &CleanupArguments) -> ExitCode {
     arguments.pipeline.load_file_and_run_command(async |file| {
         let ended = Box::pin(arguments.run_cleanup(&file)).await;
         ended.unwrap_or_else(|error| {
-            complain!("error: {}", error_chain(&error));
+            complain!("error: {}", error.diagnosis().line());
             ExitCode::from(match error {
                 CleanupError::NoCleanup | CleanupError::NoTable(_) => super::BAD_CONFIG,
                 _ => super::FAILURE,
@@ -197,10 +193,16 @@ impl CleanupArguments {
         let unsent = cleanup.count_rows_not_replayed(&context.replayed, &sinks, !self.also_unsent)?;
         for (ReplayedSink { id, .. }, count) in sinks.iter().zip(&unsent.by_sink).filter(|(_, count)| **count > 0) {
             complain!(
-                "warning: nothing shows that sink `{id}` has {rows}. Remedy: run `{replay} --kept --sink {id}`, \
-                 which sends those that it does not find there. Only --also-unsent deletes them without that, and loses \
-                 those that the sink lacks",
-                rows = count_of(count, "rows")
+                "{}",
+                diagnosis!(
+                    "warning: nothing shows that sink `{id}` has {rows}",
+                    rows = count_of(count, "rows")
+                )
+                .with_remedy(format!(
+                    "run `{replay} --kept --sink {id}`, which sends those that it does not find there. Only \
+                     --also-unsent deletes them without that, and loses those that the sink lacks"
+                ))
+                .line()
             );
         }
         Ok(unsent)

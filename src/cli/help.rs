@@ -2,6 +2,7 @@
 
 use clap::Command;
 use clap::error::{ContextKind, ContextValue, Error, ErrorKind};
+use tailpost_core::report::diagnosis;
 
 /// Each task with its commands, in the order in which a user meets them.
 const TASKS: [(&str, &[&str]); 4] = [
@@ -43,9 +44,13 @@ pub(super) fn group_commands_by_task(program: Command) -> Command {
         }
         overview += "\n";
     }
-    program.help_template(format!(
-        "{{about}}\n\n{{usage-heading}} {{usage}}\n\n{overview}{heading}Options:{heading:#}\n{{options}}{{after-help}}"
-    ))
+    // Clap wraps `before_help` to the terminal, but not the template's own text.
+    let template = format!(
+        "{{about}}\n\n{{usage-heading}} {{usage}}\n\n{{before-help}}{heading}Options:{heading:#}\n{{options}}{{after-help}}"
+    );
+    program
+        .before_help(overview.trim_end().to_owned())
+        .help_template(template)
 }
 
 /// Answers the words for which clap would suggest a wrong command, such as `status` for `start`.
@@ -64,7 +69,7 @@ pub(super) fn explain_word_that_is_no_command(error: Error) -> Error {
     };
     Error::raw(
         ErrorKind::InvalidSubcommand,
-        format!("`{word}` is not a command. Remedy: {remedy}\n"),
+        diagnosis!("`{word}` is not a command").with_remedy(remedy).line() + "\n",
     )
 }
 

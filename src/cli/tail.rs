@@ -1,20 +1,18 @@
 //! `tailpost tail`: prints the records that a pipeline would publish, without sending them to its sinks.
 
+use super::shared::pipeline_choice::{OnePipelineArguments, narrow_pipeline_to_sink};
+use super::shared::signals::stop_on_signals;
+use clap::Args;
 use std::path::Path;
 use std::process::ExitCode;
-
-use clap::Args;
 use tailpost_config::Pipeline;
 use tailpost_core::position::Position;
-use tailpost_core::report::error_text::error_chain;
+use tailpost_core::report::{Diagnosis, Failure, diagnosis};
 use tailpost_observe::logs;
 use tailpost_observe::logs::LogFormat;
 use tailpost_readers::tail;
 use tailpost_stores::checkpoints::read_saved_position;
 use tokio_util::sync::CancellationToken;
-
-use super::shared::pipeline_choice::{OnePipelineArguments, narrow_pipeline_to_sink};
-use super::shared::signals::stop_on_signals;
 
 #[derive(Debug, Args)]
 pub(super) struct TailArguments {
@@ -55,7 +53,8 @@ pub(super) fn run(arguments: &TailArguments) -> ExitCode {
             None
         };
         let stop = CancellationToken::new();
-        let signals = stop_on_signals(stop.clone()).map_err(|error| format!("cannot listen for signals: {error}"))?;
+        let signals =
+            stop_on_signals(stop.clone()).map_err(|error| diagnosis!("cannot listen for signals: {error}"))?;
         let tailed = match checkpoint {
             Some(checkpoint) => {
                 Box::pin(tail::print_pending_events(
@@ -70,30 +69,30 @@ pub(super) fn run(arguments: &TailArguments) -> ExitCode {
         };
         if arguments.pending && tailed.is_ok() {
             if stop.is_cancelled() {
-                return Err("the command was stopped, so more events may be pending".to_owned());
+                return Err("the command was stopped, so more events may be pending".into());
             }
             complain!("note: the events were only printed: no record was sent, and no dead letter was stored");
             complain!("note: an event that only the target refuses, such as for its size, looks like any other");
         }
         signals.abort();
-        tailed.map_err(|error| error_chain(&error))
+        tailed.map_err(|error| error.diagnosis())
     });
     runtime.shutdown_background();
     match ended {
         Ok(()) => super::SUCCESS,
         Err(_) if closed.is_cancelled() => super::SUCCESS,
         Err(error) => {
-            complain!("error: {error}");
+            complain!("error: {}", error.line());
             ExitCode::from(super::FAILURE)
         }
     }
 }
 
-async fn read_log_checkpoint(pipeline: &Pipeline, state_dir: &Path) -> Result<Position, String> {
+async fn read_log_checkpoint(pipeline: &Pipeline, state_dir: &Path) -> Result<Position, Diagnosis> {
     let saved = read_saved_position(pipeline, state_dir).await;
-    match saved.map_err(|error| error_chain(&error))? {
-        None => Err("the pipeline has no checkpoint: check --state-dir".to_owned()),
-        Some(saved) if saved.backfill_position().is_some() => Err(format!(
+    match saved.map_err(|error| error.diagnosis())? {
+        None => Err("the pipeline has no checkpoint: check --state-dir".into()),
+        Some(saved) if saved.backfill_position().is_some() => Err(diagnosis!(
             "the pipeline is in its backfill, so its next events are rows of a table: {saved}"
         )),
         Some(saved) => Ok(saved),

@@ -70,7 +70,7 @@ fn to_json(result: &Result<Vec<LoadedPipeline>, ConfigErrors>) -> Value {
     let pipelines = files().map(|file| json!({"name": file.pipeline.name, "file": file.path.to_string_lossy()}));
     let notes = files()
         .flat_map(|file| &file.notes)
-        .map(|note| message_with_location_json(&note.file, note.place, &note.path, &note.message));
+        .map(|note| message_with_location_json(&note.file, note.place, &note.path, &note.message.line()));
     let violations = result.as_ref().err().into_iter().flat_map(ConfigErrors::violations);
     let errors =
         violations.map(|found| message_with_location_json(&found.file, found.place, &found.path, &found.problem));

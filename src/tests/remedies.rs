@@ -1,36 +1,41 @@
-//! Checks that each remedy in the product's texts reaches the field of `Diagnosis`.
+//! Checks that each remedy in the product stays data until it is shown.
+
+use std::collections::BTreeSet;
 
 use regex::Regex;
-use tailpost_core::report::diagnosis::Diagnosis;
 
 use super::tree::product_files;
 
-/// Returns the lines in which `Diagnosis` would miss a remedy.
-fn unmarked_remedies(code: &str) -> Vec<String> {
-    let mut parts = code.split("\\\n");
-    let joined: String = parts.next().into_iter().chain(parts.map(str::trim_start)).collect();
-    let remedy = Regex::new(r#"\bRemedy:[^:]|"[^"]*[;.] remedy: "#).unwrap();
-    joined
-        .lines()
-        .filter(|line| !line.trim_start().starts_with("//") && remedy.is_match(line))
-        .filter(|line| Diagnosis::from_message(line).remedy.is_none())
-        .map(str::to_owned)
-        .collect()
-}
-
 #[test]
-fn each_fix_suggestion_in_the_code_starts_with_the_standard_remedy_prefix() {
+fn only_a_diagnosis_puts_a_remedy_into_a_text() {
+    let mark = Regex::new(r#"\bRemedy:[^:]|"[^"\n]*[;.] remedy: "#).unwrap();
     let mut files = product_files();
-    files.retain(|file| file.code.contains("emedy:"));
-    let found: Vec<String> = files.iter().flat_map(|file| unmarked_remedies(&file.code)).collect();
-    assert!(files.len() > 100 && found.is_empty(), "{found:#?}");
+    files.retain(|file| mark.is_match(&file.code));
+    let paths = Vec::from_iter(files.iter().map(|file| &*file.path));
+    assert_eq!(paths, ["crates/core/src/report/diagnosis.rs"]);
 }
 
+/// An error that only derives `Error` would lose the remedies of its fields.
 #[test]
-fn a_remedy_with_a_nonstandard_prefix_is_detected() {
-    assert_eq!(
-        unmarked_remedies("\"full; Remedy: wait\"\n\"full. remedy: wait\"").len(),
-        2
-    );
-    assert!(unmarked_remedies("\"full. \\\n    Remedy: wait\"").is_empty());
+fn an_error_that_contains_a_failure_is_a_failure() {
+    let error =
+        Regex::new(r"(?s)#\[derive\(([^)]*Error[^)]*)\)\].*?\n(?:pub\S* )?(?:enum|struct) (\w+)(;|\(.*?;|.*?\n\})")
+            .unwrap();
+    let text_or_comment = Regex::new(r#"(?s)"(?:[^"\\]|\\.)*"|//[^\n]*"#).unwrap();
+    let (mut failures, mut others) = (BTreeSet::from(["Diagnosis".to_owned()]), Vec::new());
+    for file in product_files() {
+        for found in error.captures_iter(&text_or_comment.replace_all(&file.code, "")) {
+            if found[1].contains("Failure") {
+                failures.insert(found[2].to_owned());
+            } else {
+                others.push((found[2].to_owned(), found[3].to_owned()));
+            }
+        }
+    }
+    others.retain(|(_, fields)| {
+        fields
+            .split(|c: char| !c.is_alphanumeric())
+            .any(|word| failures.contains(word))
+    });
+    assert!(failures.len() > 50 && others.is_empty(), "{others:#?}");
 }

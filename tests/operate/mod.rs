@@ -14,6 +14,7 @@ mod page;
 mod pause;
 mod production;
 mod reload;
+mod rendered_remedies;
 mod runbook;
 mod service;
 mod staged_faults;

@@ -44,7 +44,7 @@ impl Look {
         let look = Self(child);
         found(DEADLINE, "the look streams", || {
             let text = fs::read_to_string(&log).unwrap_or_default();
-            text.contains(" streaming ").then_some(())
+            text.contains(" reading the log ").then_some(())
         });
         look
     }

@@ -9,11 +9,12 @@ use tailpost_config::{Pipeline, ProcessEnvironment};
 use tailpost_core::batch::LogBatch;
 use tailpost_core::event::Change;
 use tailpost_core::position::Position;
+use tailpost_core::report::{Failure, RecoveryAction};
 use tailpost_core::status::SourceStatus;
 use tailpost_source::contract::{AcceptedGapEnd, Source, StreamRequest};
 use tailpost_source::{
-    BatchSender, CheckpointRequest, CheckpointResponder, LogChannel, PipelineIdentity, RecoveryAction,
-    RecoveryOverride, SourceError, SourceOptions, StartPositionSource, TableCoverageReport,
+    BatchSender, CheckpointRequest, CheckpointResponder, LogChannel, PipelineIdentity, RecoveryOverride, SourceError,
+    SourceOptions, StartPositionSource, TableCoverageReport,
 };
 use tailpost_source_postgres::PostgresSource;
 use tokio::runtime::Runtime;

@@ -2,6 +2,7 @@
 
 use rdkafka::producer::{BaseRecord, Producer};
 use tailpost_core::position::{Lsn, Position, PostgresPosition};
+use tailpost_core::report::Failure;
 use tailpost_stores::checkpoints::file::FileStore;
 use tailpost_stores::checkpoints::kafka::WrittenBy;
 use tailpost_stores::checkpoints::{
@@ -168,7 +169,7 @@ fn refuses(collection: &Collection, value: &[u8], texts: &[&str]) {
     collection.put("p", value);
     let error = runtime.block_on(store.load()).unwrap_err();
     assert!(!error.is_transient(), "{error}");
-    let text = error.to_string();
+    let text = error.diagnosis().line();
     let place = match collection {
         Collection::File(_) => "p.json`",
         Collection::Kafka { .. } => "`p/src1` in topic",
@@ -280,7 +281,7 @@ fn reading_a_checkpoint_waits_for_the_open_transaction_of_another_pipeline() {
     save(&runtime, &mut store, 2);
     let error = positions.saved("p").unwrap_err();
     assert!(
-        error.is_transient() && error.to_string().contains("a transaction is open"),
+        error.is_transient() && error.diagnosis().line().contains("a transaction is open"),
         "{error}"
     );
     neighbour.abort_transaction(ANSWER).unwrap();
@@ -311,7 +312,8 @@ fn a_checkpoint_that_disappears_is_an_error_and_not_a_first_start() {
         assert!(
             !error.is_transient()
                 && error
-                    .to_string()
+                    .diagnosis()
+                    .line()
                     .contains("holds no checkpoint of pipeline `p` any more"),
             "{error}"
         );
@@ -345,7 +347,7 @@ fn a_leaderless_partition_is_a_retryable_error_and_not_a_missing_checkpoint() {
         collection.positions().saved("p").unwrap_err(),
     ] {
         assert!(
-            error.is_transient() && error.to_string().contains("its partition has no leader"),
+            error.is_transient() && error.diagnosis().line().contains("its partition has no leader"),
             "{error}"
         );
     }
@@ -375,7 +377,8 @@ fn a_checkpoint_topic_is_created_compacted_and_an_uncompacted_one_is_refused() {
     assert!(
         error.is_transient()
             && error
-                .to_string()
+                .diagnosis()
+                .line()
                 .contains("does not exist. Remedy: create it with cleanup.policy=compact"),
         "{error}"
     );
@@ -395,7 +398,8 @@ fn a_checkpoint_topic_is_created_compacted_and_an_uncompacted_one_is_refused() {
     assert!(
         !error.is_transient()
             && error
-                .to_string()
+                .diagnosis()
+                .line()
                 .contains("has cleanup.policy=delete, expected compact"),
         "{error}"
     );

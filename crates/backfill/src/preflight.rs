@@ -1,16 +1,14 @@
 //! The lines of `tailpost check` about the rows that the tables already have.
 
-use std::sync::Arc;
-
-use tailpost_config::Pipeline;
-use tailpost_core::position::{BackfillScope, Position, TableCursor};
-use tailpost_core::report::error_text::error_chain;
-use tailpost_core::report::finding::Finding;
-use tailpost_source::RecoveryOverride;
-use tailpost_source::backfill_plan::{BackfillPlan, BackfillPurpose};
-
 use super::ExistingRowsDecision;
 use crate::Rows;
+use std::sync::Arc;
+use tailpost_config::Pipeline;
+use tailpost_core::position::{BackfillScope, Position, TableCursor};
+use tailpost_core::report::finding::Finding;
+use tailpost_core::report::{Failure, diagnosis};
+use tailpost_source::RecoveryOverride;
+use tailpost_source::backfill_plan::{BackfillPlan, BackfillPurpose};
 
 pub const BACKFILL: &str = "backfill";
 pub const EXISTING: &str = "existing rows";
@@ -52,9 +50,14 @@ pub async fn check_new_tables(rows: &dyn Rows, pipeline: &Pipeline, checkpoint: 
         && backfills.is_empty()
         && checkpoint.is_some_and(|saved| !pipeline.has_same_targets_as_last_run(saved))
     {
-        let text = "the pipeline has run before, so the backfill sends its new target no rows. It gets all events since \
-                    that run, which arrive twice if a poller has sent them. Remedy: if that run was a trial, end it with \
-                    `tailpost remove FILE --yes --force`, or give this pipeline another `metadata.name`";
+        let text = diagnosis!(
+            "the pipeline has run before, so the backfill sends its new target no rows. It gets all events since that \
+             run, which arrive twice if a poller has sent them"
+        )
+        .with_remedy(
+            "if that run was a trial, end it with `tailpost remove FILE --yes --force`, or give this pipeline another \
+             `metadata.name`",
+        );
         findings.push(Finding::warning(BACKFILL, text));
     }
     let mut grants = Vec::new();
@@ -67,9 +70,12 @@ pub async fn check_new_tables(rows: &dyn Rows, pipeline: &Pipeline, checkpoint: 
     };
     // Without a backfill, the pipeline needs no access to the rows.
     if let (Err(error), false) = (rows.check_existing_rows(check).await, backfills.is_empty()) {
-        let mut finding = Finding::bad(BACKFILL, error_chain(&error));
+        let mut finding = Finding::bad(BACKFILL, error.diagnosis());
         if error.fault().is_table_denied && !grants.is_empty() {
-            finding.diagnosis.remedy = Some(format!("run {}", grants.join("; ")));
+            finding.diagnosis = finding
+                .diagnosis
+                .without_remedies()
+                .with_remedy(format!("run {}", grants.join("; ")));
         }
         findings.push(finding);
     }
@@ -82,9 +88,9 @@ pub fn describe_unsent_rows(name: &str, rows: &str, is_undecided: bool) -> Findi
     if !is_undecided {
         return Finding::good(EXISTING, format!("{old} are not published"));
     }
-    let text = format!(
-        "{old} will not be sent. Remedy: if some still wait for a poller, name them with `tailpost init --backfill CONDITION` \
-         before the first start. In `spec`, `existing_rows: publish` sends all rows, and `existing_rows: skip` ends this warning"
+    let text = diagnosis!("{old} will not be sent").with_remedy(
+        "if some still wait for a poller, name them with `tailpost init --backfill CONDITION` before the first start. \
+         In `spec`, `existing_rows: publish` sends all rows, and `existing_rows: skip` ends this warning",
     );
     Finding::warning(EXISTING, text)
 }

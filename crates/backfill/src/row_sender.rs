@@ -8,10 +8,11 @@ use jiff::Timestamp;
 use tailpost_core::batch::LogBatch;
 use tailpost_core::event::{Change, ChangeEvent, SelectedAs};
 use tailpost_core::position::{BackfillPosition, BackfilledRow, EventPosition, Position, RowIdentity, TableCursor};
+use tailpost_core::report::{Failure, RecoveryAction};
 use tailpost_source::backfill_plan::BackfillPlan;
 use tailpost_source::progress::preparation::note_work;
 use tailpost_source::replay::rows::RowReplay;
-use tailpost_source::{BatchSender, RecoveryAction, SourceError, TableError};
+use tailpost_source::{BatchSender, SourceError, TableError};
 use tokio::time::{Instant, timeout};
 
 use super::inserted::InsertedRows;

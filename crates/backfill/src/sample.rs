@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use tailpost_core::event::{ChangeEvent, SelectedAs};
+use tailpost_core::report::Failure;
 use tailpost_core::report::error_text::error_chain;
 use tailpost_core::row::Table;
 use tailpost_source::SourceError;
@@ -38,9 +39,10 @@ pub struct SampledRows {
     pub future_columns: Vec<String>,
 }
 
-#[derive(Debug, thiserror::Error)]
+#[derive(Debug, thiserror::Error, Failure)]
 pub enum UnreadRows {
-    #[error("the DSN's user may not read them. Remedy: if `check` should try them, run {grant}")]
+    #[error("the DSN's user may not read them")]
+    #[remedy("if `check` should try them, run {grant}")]
     Denied { grant: String },
     #[error("{}", error_chain(&**.0))]
     Failed(Box<SourceError>),

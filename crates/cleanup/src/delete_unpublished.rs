@@ -1,14 +1,13 @@
 //! `cleanup.delete_unpublished`: writes a note for each row that the tables have at the first start with that key.
 
+use super::CleanupContext;
+use super::table::{ScanPosition, TableToClean};
 use jiff::Timestamp;
 use tailpost_core::receipt::RowTimes;
-use tailpost_core::report::error_text::error_chain;
+use tailpost_core::report::{Failure, diagnosis, log_failure};
 use tailpost_source::ownership::DeleteUnpublishedTrigger;
 use tailpost_source::{RecoveryOverride, SourceError};
 use tokio::sync::oneshot;
-
-use super::CleanupContext;
-use super::table::{ScanPosition, TableToClean};
 
 /// Returns the trigger and the work, which ends at once if the trigger is dropped.
 pub fn prepare_delete_unpublished(context: CleanupContext) -> (DeleteUnpublishedTrigger, impl Future<Output = ()>) {
@@ -21,15 +20,20 @@ pub fn prepare_delete_unpublished(context: CleanupContext) -> (DeleteUnpublished
             return tracing::warn!("`cleanup.delete_unpublished` gives up no rows at a start that accepts a gap");
         }
         match Box::pin(mark_all_rows_deletable(&context)).await {
-            Ok(rows) => tracing::warn!(
-                rows,
-                "`cleanup.delete_unpublished` has given up the rows that are there now. Remedy: remove that key, \
-                     or it will also give up the rows of a gap if the pipeline ever loses all its state"
+            Ok(rows) => log_failure!(
+                warn,
+                diagnosis!("`cleanup.delete_unpublished` has given up the rows that are there now").with_remedy(
+                    "remove that key, or it will also give up the rows of a gap if the pipeline ever loses all its \
+                     state"
+                ),
+                rows
             ),
-            Err(error) => tracing::warn!(
-                error = error_chain(&error),
-                "`cleanup.delete_unpublished` could not give up all rows. Remedy: run `tailpost cleanup --also-unsent` for the \
-                     others"
+            Err(error) => log_failure!(
+                warn,
+                error = error
+                    .diagnosis()
+                    .with_remedy("run `tailpost cleanup --also-unsent` for the others"),
+                "`cleanup.delete_unpublished` could not give up all rows"
             ),
         }
         drop(working);

@@ -1,25 +1,23 @@
 //! The old rows that have no note: the running pipeline counts them, `tailpost replay --kept` sends them, and
 //! `tailpost cleanup` deletes them.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-
+use super::replayed_rows::{ReplayedRowsError, ReplayedRowsFile, ReplayedSink, UnsentRowCounts};
+use super::table::TableToClean;
+use super::unmarked_rows::RowsNotMarkedDelivered;
+use super::{CleanupContext, OutboxCleaner, table_index, timestamp_ago};
 use futures_util::future::BoxFuture;
 use jiff::Timestamp;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tailpost_core::batch::LogBatch;
 use tailpost_core::position::{Position, ReaderIdentity};
 use tailpost_core::receipt::{DeliveryReceipt, RowFingerprint, RowTimes};
-use tailpost_core::report::error_text::error_chain;
 use tailpost_core::report::plural::{agree, count_of};
+use tailpost_core::report::{diagnosis, log_failure};
 use tailpost_core::status::KeptRows;
 use tailpost_source::SourceError;
 use tailpost_source::replay::KeptRowLookup;
 use tailpost_sql::{TableConnection, TableDescription};
 use tokio_util::sync::CancellationToken;
-
-use super::replayed_rows::{ReplayedRowsError, ReplayedRowsFile, ReplayedSink, UnsentRowCounts};
-use super::table::TableToClean;
-use super::unmarked_rows::RowsNotMarkedDelivered;
-use super::{CleanupContext, OutboxCleaner, table_index, timestamp_ago};
 
 /// The most old rows of a table that are compared with the notes one by one.
 const MAX_COMPARED: u64 = 100_000;
@@ -114,21 +112,23 @@ impl OutboxCleaner {
             .take(MAX_NAMED_TABLES)
             .map(|(name, count)| format!("{count} in `{name}`"));
         let text = (rows > 0).then(|| {
-            format!(
-                "the clean-up keeps {rows}, because nothing shows that {they_were} delivered ({}). Remedy: replay \
-                 any open dead letters. Then run {replays}, which sends the rows that it does \
-                 not find in the target, even those that a former poller has sent. `cleanup --also-unsent` gives rows up",
+            diagnosis!(
+                "the clean-up keeps {rows}, because nothing shows that {they_were} delivered ({})",
                 tables.collect::<Vec<_>>().join(", "),
                 rows = count_of(rows, "old rows"),
                 they_were = agree(rows, "it was", "they were")
             )
+            .with_remedy(format!(
+                "replay any open dead letters. Then run {replays}, which sends the rows that it does not find in the \
+                 target, even those that a former poller has sent. `cleanup --also-unsent` gives rows up"
+            ))
         });
         let before = self.context.status.replace_undeleted_row_counts(Some(KeptRows {
             rows,
             text: text.clone(),
         }));
         if let Some(text) = text.filter(|_| before.is_none_or(|before| before.rows == 0)) {
-            tracing::warn!("{text}");
+            log_failure!(warn, text);
         }
     }
 }
@@ -256,7 +256,7 @@ impl ManualCleanup {
                     )
                     .await?;
                 if let Some(error) = &batch.obstacle {
-                    tracing::warn!(error = error_chain(error), "some rows cannot be deleted");
+                    log_failure!(warn, error = error, "some rows cannot be deleted");
                 }
                 deleted += batch.rows;
                 report(deleted);

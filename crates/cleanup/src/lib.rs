@@ -15,23 +15,24 @@ mod round;
 mod table;
 mod unmarked_rows;
 
-use std::collections::{HashMap, HashSet};
-use std::path::Path;
-use std::sync::Arc;
-use std::time::Duration;
-
 pub use delete_unpublished::prepare_delete_unpublished;
 use futures_util::future::BoxFuture;
 use jiff::Timestamp;
 pub use kept::{KeptRowSet, ManualCleanup};
 pub use preflight::check_cleanup;
 pub use replayed_rows::{ReplayedRowsError, ReplayedRowsFile, ReplayedSink, UnsentRowCounts};
+use std::any::Any;
+use std::collections::{HashMap, HashSet};
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
 use table::TableToClean;
 use tailpost_clients::schema_registry::SchemaIdConfirmer;
 use tailpost_config::{CleanupConfig, Pipeline, SourceConfig};
 use tailpost_core::position::Position;
 use tailpost_core::receipt::SchemaRef;
-use tailpost_core::report::error_text::{error_chain, one_line_excerpt};
+use tailpost_core::report::error_text::one_line_excerpt;
+use tailpost_core::report::{Diagnosis, Failure, diagnosis, log_failure};
 use tailpost_core::status::{PipelineStatus, RequiredAccess, State};
 use tailpost_source::{SourceError, TableError};
 use tailpost_sql::{SqlDatabase, TableConnection};
@@ -182,10 +183,10 @@ pub struct OutboxCleaner {
     /// The time that the present scan has waited for the checkpoint or a lock, which costs the database nothing.
     waited: Duration,
     /// The first failure of this round.
-    failure: Option<String>,
+    failure: Option<Diagnosis>,
     /// A failure of this round that is a refused login or right.
-    denial: Option<String>,
-    warned: Option<(String, Instant)>,
+    denial: Option<Diagnosis>,
+    warned: Option<(Diagnosis, Instant)>,
 }
 
 fn timestamp_ago(age: Duration) -> Timestamp {
@@ -349,14 +350,14 @@ impl OutboxCleaner {
     }
 
     /// Remembers a failure. The round goes on with the other tables.
-    fn remember_failure(&mut self, error: &(dyn std::error::Error + 'static)) {
-        if error
+    fn remember_failure(&mut self, error: &(impl Failure + Any)) {
+        if (error as &dyn Any)
             .downcast_ref()
             .is_some_and(|error: &SourceError| error.fault().is_access_denied)
         {
-            self.denial = Some(format!("the clean-up fails: {}", error_chain(error)));
+            self.denial = Some(diagnosis!("the clean-up fails: {error}"));
         }
-        self.failure.get_or_insert_with(|| error_chain(error));
+        self.failure.get_or_insert_with(|| error.diagnosis());
     }
 
     fn report_failure(&mut self) {
@@ -370,7 +371,11 @@ impl OutboxCleaner {
             .as_ref()
             .is_none_or(|(last, at)| *last != error || at.elapsed() >= WARNING_INTERVAL)
         {
-            tracing::warn!(error, "the clean-up failed and is tried again; events are not affected");
+            log_failure!(
+                warn,
+                error = error,
+                "the clean-up failed and is tried again; events are not affected"
+            );
             self.warned = Some((error, Instant::now()));
         }
     }

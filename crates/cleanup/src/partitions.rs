@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use tailpost_core::report::diagnosis;
 use tailpost_core::report::plural::{agree, count_of};
 use tailpost_source::{SourceError, TableError};
 use tailpost_sql::{OldPartition, PartitionAttachment, TableConnection};
@@ -109,12 +110,12 @@ impl OutboxCleaner {
             return Ok(false);
         };
         if rows > 0 {
-            let reason = format!(
-                "nothing shows that {rows} of the detached `{name}` {were} delivered. Remedy: attach it again, or \
-                 drop it",
+            let reason = diagnosis!(
+                "nothing shows that {rows} of the detached `{name}` {were} delivered",
                 rows = count_of(rows, "rows"),
                 were = agree(rows, "was", "were")
-            );
+            )
+            .with_remedy("attach it again, or drop it");
             return Err(TableError::Partitions {
                 table: cleaned.table.name.to_string(),
                 reason,

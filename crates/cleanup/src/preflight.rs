@@ -1,14 +1,13 @@
 //! Checks that the clean-up can find and delete old rows, without deleting any.
 
+use super::table::TableToClean;
+use super::timestamp_ago;
 use tailpost_config::{CleanupConfig, CommitPolicy, Pipeline, ProcessorConfig};
-use tailpost_core::report::error_text::error_chain;
 use tailpost_core::report::finding::Finding;
+use tailpost_core::report::{ACCOUNT, Failure, diagnosis};
 use tailpost_source::progress::table_progress::with_progress;
 use tailpost_source::{SourceError, TableError, layouts};
 use tailpost_sql::{SqlDatabase, TableConnection};
-
-use super::table::TableToClean;
-use super::timestamp_ago;
 
 const SUBJECT: &str = "clean-up";
 
@@ -46,7 +45,7 @@ pub async fn check_cleanup(database: &dyn SqlDatabase, pipeline: &Pipeline) -> V
         Ok::<_, SourceError>(findings)
     };
     let checked = Box::pin(checked).await;
-    checked.unwrap_or_else(|error| vec![Finding::bad(SUBJECT, error_chain(&error))])
+    checked.unwrap_or_else(|error| vec![Finding::bad(SUBJECT, error.diagnosis())])
 }
 
 /// The settings that make the table grow, although all events flow.
@@ -55,10 +54,12 @@ fn describe_rows_that_stay(pipeline: &Pipeline, cleanup: &CleanupConfig) -> Opti
         .sinks_counted_by_cleanup()
         .find(|sink| !sink.confirms_arrival())
     {
-        let text = format!(
-            "the rows stay that need sink `{}`, because it cannot tell whether an event has arrived. Remedy: use a target \
-             that acknowledges, such as JetStream or a file, or give this sink `required: false`",
+        let text = diagnosis!(
+            "the rows stay that need sink `{}`, because it cannot tell whether an event has arrived",
             sink.id()
+        )
+        .with_remedy(
+            "use a target that acknowledges, such as JetStream or a file, or give this sink `required: false`",
         );
         return Some(Finding::warning(SUBJECT, text));
     }
@@ -115,7 +116,7 @@ async fn check_table_for_cleanup(
             }
             Ok(None) => {}
             Err(SourceError::Table(error @ TableError::NoUnit { .. })) => {
-                findings.push(Finding::warning(SUBJECT, error.to_string()));
+                findings.push(Finding::warning(SUBJECT, error.diagnosis()));
             }
             Err(error) => return Err(error),
         }
@@ -132,11 +133,10 @@ async fn check_table_for_cleanup(
         Ok(()) => Finding::good(SUBJECT, text),
         Err(error) => Finding::bad(
             SUBJECT,
-            format!(
-                "run GRANT SELECT, DELETE ON {} to the DSN's user: {}",
-                table.quoted,
-                error_chain(&error)
-            ),
+            error
+                .diagnosis()
+                .without_remedies()
+                .with_remedy(format!("run GRANT SELECT, DELETE ON {} TO {ACCOUNT}", table.quoted)),
         ),
     });
     Ok(())

@@ -2,29 +2,25 @@
 //!
 //! Commands write this file. The pipeline adds the rows that only some sinks have refused, for the other sinks. The running pipeline turns its rows into notes, and `tailpost cleanup` deletes them.
 
+use super::kept::run_blocking;
+use super::unmarked_rows::{RowsNotMarkedDelivered, UnnotedRow};
+use rusqlite::{Connection, params};
 use std::fs::{self, OpenOptions};
 use std::io;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-
-use rusqlite::{Connection, params};
 use tailpost_config::{Pipeline, SinkConfig};
 use tailpost_core::receipt::{DeliveryReceipt, RowDigest, SchemaRefs};
-use tailpost_core::report::error_text::error_chain;
 use tailpost_core::report::shell::quote_for_shell;
+use tailpost_core::report::{Failure, log_failure};
 use tailpost_stores::delivered::DeliveryNote;
 use tailpost_stores::state_files::StateFileKind;
 use tokio::sync::mpsc;
 
-use super::kept::run_blocking;
-use super::unmarked_rows::{RowsNotMarkedDelivered, UnnotedRow};
-
-#[derive(Debug, thiserror::Error)]
-#[error(
-    "cannot use `{path}`, the list of the rows that replays have sent. Remedy: check --state-dir and its rights. If the \
-     file is damaged, delete it and replay again"
-)]
+#[derive(Debug, thiserror::Error, Failure)]
+#[error("cannot use `{path}`, the list of the rows that replays have sent")]
+#[remedy("check --state-dir and its rights. If the file is damaged, delete it and replay again")]
 pub struct ReplayedRowsError {
     path: PathBuf,
     source: io::Error,
@@ -149,7 +145,11 @@ impl ReplayedRowsFile {
         while receipts.recv_many(&mut taken, usize::MAX).await > 0 {
             let (file, taken) = (self.clone(), std::mem::take(&mut taken));
             if let Err(error) = run_blocking(move || file.add_partly_delivered_rows(&taken)).await {
-                tracing::warn!(error = %error_chain(&error), "the rows of some dead letters will stay after their replay");
+                log_failure!(
+                    warn,
+                    error = error,
+                    "the rows of some dead letters will stay after their replay"
+                );
             }
         }
     }

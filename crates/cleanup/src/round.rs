@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use tailpost_core::receipt::{RowFingerprint, RowTimes};
+use tailpost_core::report::Failure;
 use tailpost_core::row::NameCase;
 use tailpost_source::channel::receipts::FingerprintColumns;
 use tailpost_source::{SourceError, TableError};

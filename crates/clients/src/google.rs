@@ -15,6 +15,7 @@ use serde_json::Value;
 use tailpost_config::small_file::read_small_file_async;
 use tailpost_core::client_cache::ClientCache;
 use tailpost_core::delivery::DeliveryError;
+use tailpost_core::report::diagnosis;
 use tailpost_core::report::error_text::{error_chain, one_line_excerpt};
 use tokio::sync::Semaphore;
 
@@ -85,10 +86,12 @@ impl GoogleTokens {
                     }
                     // A service that hands out tokens may be away for a moment, so this is no reason to stop.
                     (Err(why), None) => {
-                        return Err(DeliveryError::unavailable(format!(
-                            "got no Google token {why}. Remedy: mend that source, or name a service account's file in \
-                     `credentials_file`. For an emulator, set PUBSUB_EMULATOR_HOST"
-                        )));
+                        return Err(DeliveryError::unavailable(
+                            diagnosis!("got no Google token {why}").with_remedy(
+                                "mend that source, or name a service account's file in `credentials_file`. For an \
+                                 emulator, set PUBSUB_EMULATOR_HOST",
+                            ),
+                        ));
                     }
                 };
             let life = ends_at.duration_since(SystemTime::now()).unwrap_or_default();

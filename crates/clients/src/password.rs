@@ -8,6 +8,7 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use tailpost_config::{MongodbDsn, MysqlDsn, MysqlHost, PasswordSource, PostgresDsn};
 use tailpost_core::report::error_text::one_line_excerpt;
+use tailpost_core::report::{Diagnosis, Failure, diagnosis};
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::process::Command;
 use tokio::time::timeout;
@@ -21,9 +22,9 @@ pub const MYSQL_ACCESS_DENIED: u16 = 1045;
 const MAX_BYTES: u64 = 64 << 10;
 
 /// A password could not be fetched, or the server refused it. The next one may work, so neither ends a pipeline.
-#[derive(Debug, thiserror::Error)]
-#[error("{0}")]
-pub struct PasswordError(String);
+#[derive(Debug, thiserror::Error, Failure)]
+#[error("{}", .0.cause())]
+pub struct PasswordError(Diagnosis);
 
 impl PasswordError {
     /// `answer` is the server's message.
@@ -31,10 +32,10 @@ impl PasswordError {
         if let PasswordSource::AwsIam(identity) = source {
             aws::force_credential_renewal(identity);
         }
-        Self(format!(
-            "the server refuses the password from {source} ({answer}), expected a login. Remedy: check `auth` and the \
-             user in `dsn`; tailpost fetches a new password and tries again"
-        ))
+        Self(
+            diagnosis!("the server refuses the password from {source} ({answer}), expected a login")
+                .with_remedy("check `auth` and the user in `dsn`; tailpost fetches a new password and tries again"),
+        )
     }
 }
 
@@ -96,12 +97,14 @@ async fn fetch_password(source: &PasswordSource, address: &str, user: &str) -> R
             token.map_err(|error| error.text)
         }
     };
-    fetched.map_err(|why| PasswordError(format!("cannot get the password from {source}: {why}")))
+    fetched.map_err(|why| PasswordError(diagnosis!("cannot get the password from {source}: {why}")))
 }
 
-async fn read_password_file(path: &Path) -> Result<Vec<u8>, String> {
+async fn read_password_file(path: &Path) -> Result<Vec<u8>, Diagnosis> {
     let reading = async { read_up_to_size_limit(Some(tokio::fs::File::open(path).await?)).await };
-    let unreadable = |error| format!("{error}. Remedy: correct `auth.path`, or let tailpost's user read the file");
+    let unreadable = |error: std::io::Error| {
+        diagnosis!("{error}").with_remedy("correct `auth.path`, or let tailpost's user read the file")
+    };
     reading.await.map_err(unreadable)
 }
 
@@ -113,7 +116,7 @@ async fn read_up_to_size_limit(reader: Option<impl AsyncRead + Unpin>) -> std::i
     Ok(bytes)
 }
 
-async fn run_password_command(run: &[String], limit: Duration) -> Result<Vec<u8>, String> {
+async fn run_password_command(run: &[String], limit: Duration) -> Result<Vec<u8>, Diagnosis> {
     let (program, arguments) = run.split_first().ok_or("`auth.run` is empty")?;
     let running = async {
         let mut command = Command::new(program);
@@ -129,19 +132,18 @@ async fn run_password_command(run: &[String], limit: Duration) -> Result<Vec<u8>
         Ok(Ok((status, (output, _)))) if status.success() => Ok(output),
         Ok(Ok((status, (_, errors)))) => {
             let errors = one_line_excerpt(&errors);
-            Err(format!(
-                "it ended with {status} (`{errors}`), expected 0. Remedy: run it by hand as tailpost's user"
-            ))
+            Err(diagnosis!("it ended with {status} (`{errors}`), expected 0")
+                .with_remedy("run it by hand as tailpost's user"))
         }
-        Ok(Err(error)) => Err(format!("{error}. Remedy: correct `auth.run`")),
-        Err(_) => Err(format!(
-            "it did not end within {limit:?}. Remedy: find out why, or raise `auth.timeout`"
-        )),
+        Ok(Err(error)) => Err(diagnosis!("{error}").with_remedy("correct `auth.run`")),
+        Err(_) => {
+            Err(diagnosis!("it did not end within {limit:?}").with_remedy("find out why, or raise `auth.timeout`"))
+        }
     }
 }
 
 /// Removes what editors and programs put around a password. No message shows the content.
-fn parse_password(bytes: Vec<u8>) -> Result<String, String> {
+fn parse_password(bytes: Vec<u8>) -> Result<String, Diagnosis> {
     let found = match (bytes.len() as u64 <= MAX_BYTES).then(|| String::from_utf8(bytes)) {
         None => "more than 64 KiB",
         Some(Err(_)) => "bytes that are not UTF-8",
@@ -151,7 +153,7 @@ fn parse_password(bytes: Vec<u8>) -> Result<String, String> {
             line => return Ok(line.to_owned()),
         },
     };
-    Err(format!("found {found}, expected one line with the password"))
+    Err(diagnosis!("found {found}, expected one line with the password"))
 }
 
 #[cfg(test)]
@@ -164,7 +166,7 @@ mod tests {
             assert_eq!(parse_password(saved.into()).as_deref(), Ok(" pä ss "));
         }
         for saved in [&b"\n"[..], b"hush\nhush", b"\xff\xfeh\0", b"h\0u\0", &[b'h'; 70_000]] {
-            assert!(parse_password(saved.into()).is_err_and(|why| !why.contains("hush")));
+            assert!(parse_password(saved.into()).is_err_and(|why| !why.line().contains("hush")));
         }
     }
 
@@ -173,7 +175,11 @@ mod tests {
         let failure = async |run: &[&str], timeout| {
             let run = run.iter().map(|word| (*word).to_owned()).collect();
             let source = PasswordSource::Command { run, timeout };
-            fetch_password(&source, "h:1", "u").await.unwrap_err().to_string()
+            fetch_password(&source, "h:1", "u")
+                .await
+                .unwrap_err()
+                .diagnosis()
+                .line()
         };
         let long = Duration::from_secs(60);
         let failed = failure(&["sh", "-c", "echo hush; echo not logged in >&2; exit 3"], long).await;

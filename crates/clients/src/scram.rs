@@ -16,6 +16,7 @@ pub(crate) use postgres_protocol::authentication::sasl::{
 };
 use sha2::{Digest, Sha256, Sha512};
 use tailpost_core::client_cache::ClientCache;
+use tailpost_core::report::Failure;
 use tokio::sync::OnceCell;
 use tokio::task::spawn_blocking;
 
@@ -40,21 +41,16 @@ impl Default for SaltedPasswords {
 type SaltedPassword = OnceCell<Vec<u8>>;
 
 /// A SCRAM exchange failed. A wrong password is not such an error: the server reports that itself.
-#[derive(Debug, thiserror::Error)]
+#[derive(Debug, thiserror::Error, Failure)]
 pub enum ScramError {
-    #[error(
-        "the server's SCRAM challenge asks for {found} iterations, expected at most {MAX_ITERATIONS}. Remedy: lower \
-         scram_iterations, then set the role's password again"
-    )]
+    #[error("the server's SCRAM challenge asks for {found} iterations, expected at most {MAX_ITERATIONS}")]
+    #[remedy("lower scram_iterations, then set the role's password again")]
     TooManyIterations { found: u64 },
-    #[error(
-        "the server's SCRAM challenge has no valid {field}. Remedy: check that the address leads to the right server"
-    )]
+    #[error("the server's SCRAM challenge has no valid {field}")]
+    #[remedy("check that the address leads to the right server")]
     Challenge { field: &'static str },
-    #[error(
-        "the server did not prove that it knows the role's credentials. Remedy: check that the address leads to the \
-         right server"
-    )]
+    #[error("the server did not prove that it knows the role's credentials")]
+    #[remedy("check that the address leads to the right server")]
     NoProof,
     #[error("the server ended the SCRAM exchange with the error `{reason}`: see the server's error log")]
     Refused { reason: String },
@@ -268,7 +264,6 @@ fn key_derivation_error(error: impl std::error::Error + Send + Sync + 'static) -
 
 #[cfg(test)]
 mod tests {
-    use tailpost_core::report::error_text::error_chain;
 
     use super::*;
     use crate::postgres::PostgresClientError;
@@ -317,7 +312,7 @@ mod tests {
             (format!("r={NONCE},s={SALT},i=10000001"), "lower scram_iterations"),
         ] {
             let error = answer(&challenge).await.err().unwrap();
-            let line = error_chain(&PostgresClientError::from(error));
+            let line = PostgresClientError::from(error).diagnosis().line();
             assert!(line.contains(named) && !line.contains("check the password"), "{line}");
         }
     }

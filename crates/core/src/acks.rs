@@ -9,6 +9,7 @@ use tokio::sync::Notify;
 
 use crate::delivery::DeliveryError;
 use crate::record::Record;
+use crate::report::Diagnosis;
 
 /// A record's sequence number within one session of a sink. The numbers start at 0 and have no gaps.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -43,7 +44,7 @@ pub struct FailedAttemptReport {
     pub seq: Seq,
     /// Number of attempts so far.
     pub attempts: u32,
-    pub error: String,
+    pub error: Diagnosis,
 }
 
 #[derive(Debug)]
@@ -147,7 +148,7 @@ impl Acks {
     }
 
     /// Reports a failed attempt that the sink will retry. Must be called before the record is acknowledged.
-    pub fn report_failed_attempt(&self, seq: Seq, attempts: u32, error: &str) {
+    pub fn report_failed_attempt(&self, seq: Seq, attempts: u32, error: &Diagnosis) {
         if !self.0.keeps_tried.load(Ordering::Relaxed) {
             return;
         }

@@ -1,21 +1,24 @@
 //! The ways in which a delivery fails.
 
+use crate::report::{Diagnosis, Failure};
+
 /// A delivery that failed or could not be attempted.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{text}")]
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error, Failure)]
+#[error("{}", text.cause())]
+#[retry(!matches!(kind, DeliveryErrorKind::Refused | DeliveryErrorKind::Fatal | DeliveryErrorKind::PartlyWritten))]
 pub struct DeliveryError {
     pub kind: DeliveryErrorKind,
-    /// One line that names the object, what was found, what was expected and the remedy.
-    pub text: String,
+    /// The cause names the object, what was found and what was expected.
+    pub text: Diagnosis,
     /// The remedy is to grant rights on a state table. `tailpost check` adds the SQL for that.
     pub needs_grant: bool,
 }
 
 impl DeliveryError {
-    pub fn new(kind: DeliveryErrorKind, text: String) -> Self {
+    pub fn new(kind: DeliveryErrorKind, text: impl Into<Diagnosis>) -> Self {
         Self {
             kind,
-            text,
+            text: text.into(),
             needs_grant: false,
         }
     }
@@ -27,16 +30,16 @@ impl DeliveryError {
     }
 
     /// A failure that may end by itself.
-    pub fn unavailable(text: String) -> Self {
+    pub fn unavailable(text: impl Into<Diagnosis>) -> Self {
         Self::new(DeliveryErrorKind::Unavailable, text)
     }
 
-    pub fn fatal(text: String) -> Self {
+    pub fn fatal(text: impl Into<Diagnosis>) -> Self {
         Self::new(DeliveryErrorKind::Fatal, text)
     }
 
     /// A failure that only an operator can end.
-    pub fn refused(text: String) -> Self {
+    pub fn refused(text: impl Into<Diagnosis>) -> Self {
         Self::new(DeliveryErrorKind::Refused, text)
     }
 

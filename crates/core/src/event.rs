@@ -6,6 +6,7 @@ use bytes::Bytes;
 
 use crate::position::{EventPosition, Lsn};
 use crate::receipt::DeliveryReceipt;
+use crate::report::Diagnosis;
 use crate::row::{CellValue, Row, Table};
 
 /// One change from a committed transaction, or one non-transactional message.
@@ -138,8 +139,10 @@ pub struct UnreadableChange {
 pub struct UnreadableReason {
     /// The affected columns; `None` if the whole change is affected.
     pub columns: Option<Vec<String>>,
-    /// The cause and the remedy. The text contains no value from the row.
-    pub reason: String,
+    /// Contains no value from the row.
+    pub reason: Diagnosis,
+    /// Whether the row is whole, and only lacks the form of its `layout`.
+    pub is_layout_mismatch: bool,
 }
 
 impl UnreadableReason {

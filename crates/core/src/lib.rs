@@ -26,6 +26,9 @@
 //! [`PipelineStatus`](status::PipelineStatus) shows each step to operators, and [`report`] has the types of errors and findings
 //! that they read. `docs/architecture.md` has the crates, and the rules that may never break.
 
+// The code of `tailpost-macros` uses this name.
+extern crate self as tailpost_core;
+
 pub mod acks;
 pub mod batch;
 pub mod client_cache;

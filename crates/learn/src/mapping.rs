@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use serde_json::{Map, Value};
 use tailpost_config::lowercase_alphanumerics;
 use tailpost_config::pipeline::FieldForm;
+use tailpost_core::report::Failure;
 use tailpost_source::discovery::{FoundColumn, FoundTable, StoredType};
 
 use crate::field::{ColumnChoice, EventField, NONE, matches_any_ignoring_affixes, name_contains_any_part};
@@ -34,18 +35,18 @@ pub trait Dialogue {
     fn ask_user_or_fail_later(&mut self, problem: &str, flags: &[String]) -> usize;
 }
 
-#[derive(Debug, thiserror::Error)]
+#[derive(Debug, thiserror::Error, Failure)]
 pub enum MappingError {
     #[error("{0}")]
     InvalidOption(String),
-    #[error(
-        "`{table}` has no column of text, JSON or bytes for a payload. Remedy: add --column payload=COLUMN, or --table \
-         with another table, or --new-outbox"
-    )]
+    #[error("`{table}` has no column of text, JSON or bytes for a payload")]
+    #[remedy("add --column payload=COLUMN, or --table with another table, or --new-outbox")]
     NoPayloadColumn { table: String },
     #[error(
-        "column `{column}` has the type `oid`, so the log has only the number of a large object, and not its content. \
-         Remedy: store the content in a column of type text, jsonb or bytea. In Hibernate, replace @Lob by \
+        "column `{column}` has the type `oid`, so the log has only the number of a large object, and not its content"
+    )]
+    #[remedy(
+        "store the content in a column of type text, jsonb or bytea. In Hibernate, replace @Lob by \
          @Column(columnDefinition = \"text\")"
     )]
     LargeObject { column: String },

@@ -1,9 +1,9 @@
 //! `POST /pipelines/NAME/give-up`: an operator turns one waiting event into a dead letter.
 
-use std::time::Duration;
-
 use axum::http::StatusCode;
 use serde::{Deserialize, Serialize};
+use std::time::Duration;
+use tailpost_core::report::Failure;
 use tailpost_core::status::{GiveUpRefusal, PipelineStatus, State};
 use tokio::time::{Instant, timeout_at};
 
@@ -57,7 +57,10 @@ pub(super) async fn ask_relays_to_give_up_event(
     }
     let deadline = Instant::now() + ANSWER_TIMEOUT;
     let mut given_up = Vec::new();
-    let mut failure = (StatusCode::NOT_FOUND, format!("{}\n", GiveUpRefusal::NotWaiting));
+    let mut failure = (
+        StatusCode::NOT_FOUND,
+        format!("{}\n", GiveUpRefusal::NotWaiting.diagnosis().line()),
+    );
     for (sink, answer) in asked {
         match timeout_at(deadline, answer).await {
             Ok(Ok(Ok(event))) => given_up.push(GivenUp {
@@ -65,7 +68,12 @@ pub(super) async fn ask_relays_to_give_up_event(
                 position: event.position,
             }),
             Ok(Ok(Err(GiveUpRefusal::NotWaiting))) => {}
-            Ok(Ok(Err(reason))) => failure = (StatusCode::CONFLICT, format!("sink `{sink}`: {reason}\n")),
+            Ok(Ok(Err(reason))) => {
+                failure = (
+                    StatusCode::CONFLICT,
+                    format!("sink `{sink}`: {}\n", reason.diagnosis().line()),
+                )
+            }
             Ok(Err(_)) | Err(_) => {
                 let text =
                     format!("sink `{sink}` is not running now: try again when `tailpost status` shows `streaming`\n");

@@ -1,18 +1,5 @@
 //! The HTTP endpoints: the page at `/`, `/status`, `/metrics`, `/healthz`, `/readyz`, and the operator's requests.
 
-use std::net::SocketAddr;
-use std::sync::Arc;
-
-use axum::extract::{ConnectInfo, Path, RawQuery, State as Shared};
-use axum::http::{HeaderMap, StatusCode, header};
-use axum::response::{Html, IntoResponse, Response};
-use axum::routing::{get, post};
-use axum::{Extension, Json, Router};
-use serde::{Deserialize, Serialize};
-use tokio::net::TcpListener;
-use tokio::sync::{mpsc, oneshot, watch};
-use tokio_util::sync::CancellationToken;
-
 use super::control::ReaderRights;
 pub use super::control::{ControlAccess, REQUEST_HEADER};
 use super::give_up::{self, GiveUp};
@@ -23,6 +10,17 @@ use super::pipeline_registry::{PipelineRegistry, ReloadResponder};
 pub use super::port::listen;
 use super::ready::ReadinessLimits;
 use super::report::{PipelineReport, Report};
+use axum::extract::{ConnectInfo, Path, RawQuery, State as Shared};
+use axum::http::{HeaderMap, StatusCode, header};
+use axum::response::{Html, IntoResponse, Response};
+use axum::routing::{get, post};
+use axum::{Extension, Json, Router};
+use serde::{Deserialize, Serialize};
+use std::net::SocketAddr;
+use std::sync::Arc;
+use tokio::net::TcpListener;
+use tokio::sync::{mpsc, oneshot, watch};
+use tokio_util::sync::CancellationToken;
 
 /// The pipelines and settings that the HTTP endpoints use.
 #[derive(Debug)]
@@ -129,12 +127,17 @@ async fn serve_metrics(Shared(endpoints): SharedEndpoints) -> impl IntoResponse 
 async fn serve_readiness(Shared(endpoints): SharedEndpoints) -> impl IntoResponse {
     let report = endpoints.build_status_report(&endpoints.pipeline_registry());
     let group = report.group.iter();
-    let group =
-        group.filter_map(|group| Some(format!("group {}: {}\n", group.name, group.not_ready_because.as_ref()?)));
+    let group = group.filter_map(|group| {
+        Some(format!(
+            "group {}: {}\n",
+            group.name,
+            group.not_ready_because.as_ref()?.line()
+        ))
+    });
     let reasons: String = report
         .pipelines
         .iter()
-        .filter_map(|one| Some(format!("{}: {}\n", one.name, one.not_ready_because.as_ref()?)))
+        .filter_map(|one| Some(format!("{}: {}\n", one.name, one.not_ready_because.as_ref()?.line())))
         .chain(group)
         .collect();
     if reasons.is_empty() {

@@ -12,6 +12,7 @@ pub mod metrics;
 mod page;
 pub mod pipeline_registry;
 mod port;
+mod problems;
 pub mod ready;
 pub mod report;
 mod status_lines;

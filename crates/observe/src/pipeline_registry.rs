@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use tailpost_core::report::Diagnosis;
 use tailpost_core::status::PipelineStatus;
 use tailpost_core::status::group_view::GroupView;
 use tokio::sync::{oneshot, watch};
@@ -36,7 +37,7 @@ pub struct AbandonedSlot {
     pub slot: String,
     pub pipeline: String,
     /// The warning, with its remedy.
-    pub text: String,
+    pub text: Diagnosis,
 }
 
 /// The answer to `POST /reload`.

@@ -8,6 +8,7 @@ use std::time::Duration;
 use tailpost_config::syntax::quantity;
 use tailpost_config::syntax::quantity::{format_duration, parse_duration, parse_size};
 use tailpost_core::report::plural::count_of;
+use tailpost_core::report::{Diagnosis, diagnosis};
 use tailpost_core::status::{NotReady, PipelinePart, StatusSnapshot};
 
 /// The readiness limits from the command line.
@@ -36,7 +37,7 @@ impl ReadinessLimits {
             .iter()
             .filter(|sink| sink.required && sink.published == 0);
         let refused =
-            unpublished.filter_map(|sink| Some(format!("nothing was published: {}", sink.refuses_all.as_ref()?)));
+            unpublished.filter_map(|sink| Some(diagnosis!("nothing was published: {}", sink.refuses_all.as_ref()?)));
         of_sinks
             .chain(refused.map(of_pipeline))
             .chain(lag.map(of_pipeline))
@@ -46,12 +47,12 @@ impl ReadinessLimits {
 }
 
 /// Returns a message for each sink that has tried a delivery more than `max` times.
-fn describe_sinks_over_attempt_limit(max: u32, snapshot: &StatusSnapshot) -> impl Iterator<Item = String> {
+fn describe_sinks_over_attempt_limit(max: u32, snapshot: &StatusSnapshot) -> impl Iterator<Item = Diagnosis> {
     snapshot.sinks.iter().filter_map(move |sink| {
         let attempts = sink.retry?.attempts;
         let is_over = attempts > max;
         is_over.then(|| {
-            format!(
+            diagnosis!(
                 "sink `{}`: a delivery was tried {times}, more than --ready-max-attempts of {max}",
                 sink.id,
                 times = count_of(attempts, "times")
@@ -70,19 +71,20 @@ pub enum MaxLag {
 }
 
 impl MaxLag {
-    fn violation_message(self, snapshot: &StatusSnapshot) -> Option<String> {
+    fn violation_message(self, snapshot: &StatusSnapshot) -> Option<Diagnosis> {
         match self {
             Self::Bytes(max) => {
                 let bytes = snapshot.lag_bytes.filter(|bytes| *bytes > max)?;
-                Some(format!(
+                Some(diagnosis!(
                     "the pipeline is {bytes} bytes behind, more than --ready-max-lag of {max}"
                 ))
             }
             Self::Seconds(max) => {
                 let seconds = snapshot.oldest_unpublished_seconds;
                 let is_over = seconds > max;
-                is_over
-                    .then(|| format!("the pipeline is {seconds:.0} s behind, more than --ready-max-lag of {max:.0} s"))
+                is_over.then(|| {
+                    diagnosis!("the pipeline is {seconds:.0} s behind, more than --ready-max-lag of {max:.0} s")
+                })
             }
         }
     }
@@ -109,11 +111,11 @@ impl MaxDeadLetters {
     const MIN_WITHIN: Duration = Duration::from_secs(1);
     const MAX_WITHIN: Duration = Duration::from_secs(7 * 24 * 60 * 60);
 
-    fn violation_message(self, snapshot: &StatusSnapshot) -> Option<String> {
+    fn violation_message(self, snapshot: &StatusSnapshot) -> Option<Diagnosis> {
         let count = snapshot.dead_letters_of_late;
         let is_over = count > self.count;
         is_over.then(|| {
-            format!(
+            diagnosis!(
                 "{letters} within {}, more than --ready-max-dead-letters of {self}",
                 format_duration(self.within),
                 letters = count_of(count, "dead letters")
@@ -160,9 +162,12 @@ mod tests {
         let is_ready = report.is_ready();
         let found = report.pipelines.remove(0);
         assert_eq!(found.not_ready_because.is_none(), is_ready);
-        let parts: Vec<&str> = found.not_ready.iter().map(|found| found.reason.as_str()).collect();
-        assert_eq!(found.not_ready_because.as_deref().unwrap_or_default(), parts.join("; "));
-        found.not_ready_because
+        let parts: Vec<&str> = found.not_ready.iter().map(|found| found.reason.cause()).collect();
+        assert_eq!(
+            found.not_ready_because.clone().unwrap_or_default().cause(),
+            parts.join("; ")
+        );
+        found.not_ready_because.map(|why| why.line())
     }
 
     /// The pipeline of [`eventful`] after it has resumed streaming.
@@ -209,7 +214,7 @@ mod tests {
                 },
             )
         };
-        status.record_failed_delivery(Some((retry(3, true), "answers 500")), "answers 500");
+        status.record_failed_delivery(Some((retry(3, true), &"answers 500".into())), &"answers 500".into());
         assert_eq!(
             of(None).as_deref(),
             Some("answers 500"),
@@ -219,14 +224,14 @@ mod tests {
         let over = "sink `k1`: a delivery was tried 3 times, more than --ready-max-attempts of 2";
         assert_eq!(of(Some(2)), Some(format!("answers 500; {over}")));
         // An unreachable target is treated differently from a target that refuses an event.
-        status.record_failed_delivery(Some((retry(1, false), "refused")), "refused");
+        status.record_failed_delivery(Some((retry(1, false), &"refused".into())), &"refused".into());
         assert_eq!(of(Some(3)).as_deref(), Some("refused"));
         // A problem that is unrelated to these deliveries, for example with dead letters.
-        status.record_failed_delivery(Some((retry(1, true), "answers 500")), "answers 500");
-        status.set_sink_problem(Some("disk full".to_owned()));
+        status.record_failed_delivery(Some((retry(1, true), &"answers 500".into())), &"answers 500".into());
+        status.set_sink_problem(Some("disk full".into()));
         assert_eq!(of(Some(3)).as_deref(), Some("disk full"));
         status.set_sink_problem(None);
-        status.set_sink_retry(Some((retry(1, true), "answers 500")));
+        status.set_sink_retry(Some((retry(1, true), &"answers 500".into())));
         assert_eq!(of(Some(3)), None);
         assert_eq!(
             of(None).as_deref(),

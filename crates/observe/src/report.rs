@@ -8,8 +8,8 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use serde::{Deserialize, Serialize};
 use tailpost_core::position::Position;
-use tailpost_core::report::diagnosis::Diagnosis;
 use tailpost_core::report::plural::{agree, count_of};
+use tailpost_core::report::{Diagnosis, diagnosis};
 use tailpost_core::skip::SkipReason;
 use tailpost_core::status::group_view::GroupView;
 use tailpost_core::status::{
@@ -17,6 +17,7 @@ use tailpost_core::status::{
     SinkSnapshot, State,
 };
 
+use super::problems::Problem;
 use super::ready::ReadinessLimits;
 
 /// The status report of one process.
@@ -50,19 +51,21 @@ pub struct PipelineReport {
     /// The time at which the pipeline entered its current state, in seconds since 1970.
     pub since: u64,
     pub ready: bool,
-    pub not_ready_because: Option<String>,
+    pub not_ready_because: Option<Diagnosis>,
     /// The reasons why the pipeline is not ready, each with the part that it concerns.
     pub(crate) not_ready: Vec<NotReady>,
+    /// Each failure once, with its cause and its remedy apart. Older versions omit this field.
+    pub(crate) problems: Option<Vec<Problem>>,
     /// One message for each selected table whose changes do not arrive as the pipeline file specifies. Older versions
     /// omit this field.
     #[serde(default)]
-    pub not_captured: Vec<String>,
+    pub not_captured: Vec<Diagnosis>,
     /// The refusals of logins and rights that have worked before. Older versions omit this field.
-    pub(crate) denied: Vec<String>,
+    pub(crate) denied: Vec<Diagnosis>,
     /// What the pipeline file leaves out of the checkpoint's selection, with the remedy; `None` if nothing is left out, or
     /// an operator has confirmed it. Older versions omit this field.
     #[serde(default)]
-    pub left_out: Option<String>,
+    pub left_out: Option<Diagnosis>,
     /// Whether such events were skipped before the present connection. Older versions omit this field.
     #[serde(default)]
     pub(crate) left_out_earlier: bool,
@@ -79,7 +82,7 @@ pub struct PipelineReport {
     pub paused: bool,
     /// Whether the pipeline is paused and all sent records are settled, so that nothing more is delivered.
     pub(crate) at_rest: bool,
-    pub last_error: Option<String>,
+    pub last_error: Option<Diagnosis>,
     /// The remedy for `last_error`. Older versions omit this field.
     pub(crate) last_error_remedy: Option<String>,
     pub(crate) last_error_at: Option<u64>,
@@ -127,14 +130,14 @@ pub struct SinkReport {
     /// Whether the checkpoint always waits for this sink. False for optional sinks and quorum members.
     pub required: bool,
     /// Why the sink is not accepting records at the moment.
-    pub(crate) trouble: Option<String>,
+    pub(crate) trouble: Option<Diagnosis>,
     /// Whether a sink that is not required has ended for good.
     pub has_failed: bool,
     /// Set while the target refuses every event in the same way.
-    pub(crate) refuses_all: Option<String>,
+    pub(crate) refuses_all: Option<Diagnosis>,
     pub(crate) busy_key: Option<BusyKey>,
     /// A risk that does not keep the sink from working.
-    pub(crate) warning: Option<String>,
+    pub(crate) warning: Option<Diagnosis>,
     pub retry: Option<SinkRetryReport>,
     pub published: u64,
     /// Number of published events that the target says it dropped as repeats.
@@ -327,15 +330,18 @@ impl Report {
 }
 
 impl PipelineReport {
-    pub(super) fn describe_open_dead_letters(&self) -> Option<String> {
+    pub(super) fn describe_open_dead_letters(&self) -> Option<Diagnosis> {
         let count = self.open_dead_letters.max(self.open_after_give_up);
         (count > 0).then(|| {
-            format!(
-                "{letters} {are} open. Remedy: replay or purge {them} with `tailpost dlq`",
+            diagnosis!(
+                "{letters} {are} open",
                 letters = count_of(count, "dead letters"),
-                are = agree(count, "is", "are"),
-                them = agree(count, "it", "them")
+                are = agree(count, "is", "are")
             )
+            .with_remedy(format!(
+                "replay or purge {them} with `tailpost dlq`",
+                them = agree(count, "it", "them")
+            ))
         })
     }
 
@@ -362,55 +368,58 @@ impl PipelineReport {
     }
 
     /// One line for each sink whose target refuses every event in the same way.
-    pub(super) fn describe_sinks_rejecting_all_events(&self) -> impl Iterator<Item = String> {
-        let line = |sink: &SinkReport| Some(format!("sink `{}`: {}", sink.id, sink.refuses_all.as_ref()?));
+    pub(super) fn describe_sinks_rejecting_all_events(&self) -> impl Iterator<Item = Diagnosis> {
+        let line = |sink: &SinkReport| Some(diagnosis!("sink `{}`: {}", sink.id, sink.refuses_all.as_ref()?));
         self.sinks.iter().filter_map(line)
     }
 
     /// Says which rows the clean-up keeps, with the remedy; `None` if it keeps none.
-    pub(super) fn describe_rows_kept_by_cleanup(&self) -> Option<String> {
+    pub(super) fn describe_rows_kept_by_cleanup(&self) -> Option<Diagnosis> {
         self.kept_rows.as_ref()?.text.clone()
     }
 
     /// Says that the pipeline has refilled a gap; `None` unless it did so in the day before `now`.
-    pub(super) fn describe_recent_refill(&self, now: u64) -> Option<String> {
+    pub(super) fn describe_recent_refill(&self, now: u64) -> Option<Diagnosis> {
         const DAY_SECONDS: u64 = 24 * 3600;
         let began = self
             .last_refill
             .filter(|began| now.saturating_sub(*began) < DAY_SECONDS)?;
-        Some(format!(
-            "at {}, tailpost began to refill a gap in the log from the rows. Events may have come again, and are missing \
-             if their rows were deleted before. Remedy: find the gap's cause in tailpost's log",
-            super::status_lines::format_utc_time(began)
-        ))
+        Some(
+            diagnosis!(
+                "at {}, tailpost began to refill a gap in the log from the rows. Events may have come again, and are \
+                 missing if their rows were deleted before",
+                super::status_lines::format_utc_time(began)
+            )
+            .with_remedy("find the gap's cause in tailpost's log"),
+        )
     }
 
     /// Says how many events the pipeline file has left out, with the remedy; `None` if there were none, or an operator has
     /// confirmed the file.
-    pub(super) fn describe_events_left_out_by_config(&self) -> Option<String> {
+    pub(super) fn describe_events_left_out_by_config(&self) -> Option<Diagnosis> {
         let count = self.events.skipped.get(SkipReason::LeftOut.label());
         let cause = self.left_out.as_ref()?;
         match count.filter(|count| **count > 0) {
-            Some(count) => Some(format!(
+            Some(count) => Some(diagnosis!(
                 "{events} {were} skipped, because {cause}",
                 events = count_of(count, "events"),
                 were = agree(count, "was", "were")
             )),
             None => self
                 .left_out_earlier
-                .then(|| format!("an earlier run skipped events, because {cause}")),
+                .then(|| diagnosis!("an earlier run skipped events, because {cause}")),
         }
     }
 
     fn from_status(status: &PipelineStatus, bounds: &ReadinessLimits) -> Self {
         let s = status.snapshot_tolerating_retries(bounds.max_attempts);
         let exceeded = bounds.not_ready_reasons(&s);
-        let reasons: Vec<String> = s.ready.clone().err().into_iter().collect();
+        let reasons: Vec<Diagnosis> = s.ready.clone().err().into_iter().collect();
         let reasons = [reasons, exceeded.iter().map(|found| found.reason.clone()).collect()].concat();
-        let not_ready_because = (!reasons.is_empty()).then(|| reasons.join("; "));
+        let not_ready_because = (!reasons.is_empty()).then(|| Diagnosis::join(&reasons, "; "));
         let not_ready = [s.not_ready, exceeded].concat();
         let dead_lettered = s.dead_lettered.iter();
-        Self {
+        let mut report = Self {
             name: status.name.clone(),
             tenant: status.tenant.clone(),
             labels: status.labels.clone(),
@@ -418,6 +427,7 @@ impl PipelineReport {
             ready: not_ready.is_empty(),
             not_ready_because,
             not_ready,
+            problems: None,
             not_captured: s.not_captured,
             denied: s.denied,
             left_out: s.left_out,
@@ -488,12 +498,11 @@ impl PipelineReport {
             accepted_gaps: s.totals.accepted_gaps,
             dev: status.is_dev(),
             source: s.state,
-            last_error_remedy: s
-                .last_error
-                .as_ref()
-                .and_then(|error| Diagnosis::from_message(error).remedy),
+            last_error_remedy: s.last_error.as_ref().and_then(Diagnosis::remedy),
             last_error: s.last_error,
-        }
+        };
+        report.problems = Some(report.list_problems());
+        report
     }
 }
 
@@ -579,7 +588,7 @@ pub(super) mod tests {
         status.record_checkpoint_saved(&position(0x1800));
         view.record_confirmed(position(0x1800).to_display_position());
         status.set_in_flight(2, 900, Some(0));
-        status.record_failed_delivery(Some((retry(4, true), "answers 500")), "answers 500");
+        status.record_failed_delivery(Some((retry(4, true), &"answers 500".into())), &"answers 500".into());
         status.set_dead_letter_counts(Some(DeadLetterCounts { open: 2, replayed: 1 }));
         status.set_outbox_sizes(vec![OutboxSize {
             table: "shop.outbox".to_owned(),
@@ -596,14 +605,14 @@ pub(super) mod tests {
             key: None,
             seq: Seq(7),
             count: 4,
-            last_error: Arc::from("answers 500"),
+            last_error: "answers 500".into(),
             event_id: None,
             answer: String::new(),
         })]);
         for _ in 0..2 {
             status.record_component_retry(PipelinePart::Source, Duration::from_secs(30));
             status.enter_state(State::Waiting {
-                reason: "connect to <PostgreSQL> & fail".to_owned(),
+                reason: "connect to <PostgreSQL> & fail".into(),
             });
         }
         status
@@ -671,7 +680,7 @@ pub(super) mod tests {
                 at: UNIX_EPOCH,
                 ..retry(4, true)
             },
-            "answers 500",
+            &"answers 500".into(),
         )));
         assert_eq!(shown(&status).unwrap().next_in_seconds, 0.0, "it is under way");
         status.set_sink_retry(None);
@@ -718,8 +727,8 @@ pub(super) mod tests {
                 .pipelines
                 .extend(Report::from_pipelines([&*status], &ReadinessLimits::default()).pipelines);
         }
-        report.pipelines[0].not_captured.push("a table".to_owned());
-        report.pipelines[0].denied.push("a right".to_owned());
+        report.pipelines[0].not_captured.push("a table".into());
+        report.pipelines[0].denied.push("a right".into());
         for pipeline in &mut report.pipelines {
             pipeline.sinks[0].busy_key = Some(BusyKey::default());
             pipeline.kept_rows = Some(KeptRows { rows: 0, text: None });

@@ -1,13 +1,13 @@
 //! The status lines that an operator sees for a pipeline. The terminal and the web page show the same lines.
 
+use super::problems::{Problem, ProblemKind};
+use super::report::{BackfillReport, PipelineReport, SinkReport, SinkRetryReport};
+use jiff::Timestamp;
 use std::collections::BTreeMap;
 use std::time::Duration;
-
-use jiff::Timestamp;
 use tailpost_core::report::plural::count_of;
+use tailpost_core::report::{Diagnosis, Failure};
 use tailpost_core::status::{DEV_WARNING, OldestEvent, PipelinePart, RetainedLog, State};
-
-use super::report::{BackfillReport, PipelineReport, SinkReport, SinkRetryReport};
 
 /// The subject of a status line.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -18,6 +18,7 @@ pub(super) enum Fact {
     NextRetry,
     LastError,
     LikelyCause,
+    SinkProblem,
     Published,
     DroppedAsRepeats,
     Backfill,
@@ -56,6 +57,7 @@ impl Fact {
             Self::NextRetry => "next retry",
             Self::LastError => "last error",
             Self::LikelyCause => "likely cause",
+            Self::SinkProblem => "problem",
             Self::Published => "published",
             Self::DroppedAsRepeats => "dropped as repeats",
             Self::Backfill => "backfill",
@@ -108,8 +110,22 @@ pub(super) fn status_detail_lines(pipeline: &PipelineReport) -> Vec<StatusLine> 
     let p = pipeline;
     let mut facts = Vec::new();
     let mut say = |fact, text: Option<String>| facts.extend(text.map(|text| StatusLine { fact, text }));
+    let problems = p.problems();
+    let of_kind = |kind| {
+        problems
+            .iter()
+            .filter(move |problem| problem.kind == kind)
+            .map(|problem| problem.diagnosis().line())
+    };
+    let faults = Vec::from_iter(
+        problems
+            .iter()
+            .filter(|problem| problem.keeps_from_being_ready())
+            .map(Problem::diagnosis),
+    );
     let ready = match &p.not_ready_because {
-        Some(reason) => format!("no: {reason}"),
+        Some(reason) if faults.is_empty() => format!("no: {}", reason.line()),
+        Some(_) => format!("no: {}", Diagnosis::join(faults, "; ").line()),
         None => "yes".to_owned(),
     };
     say(Fact::Ready, Some(ready));
@@ -117,9 +133,12 @@ pub(super) fn status_detail_lines(pipeline: &PipelineReport) -> Vec<StatusLine> 
     let at_rest = if p.at_rest { "yes" } else { "not yet" };
     say(Fact::AtRest, p.paused.then(|| at_rest.to_owned()));
     say(Fact::NextRetry, describe_next_retry(p));
-    say(Fact::LastError, describe_last_error(p));
-    p.describe_sinks_rejecting_all_events()
-        .for_each(|line| say(Fact::LikelyCause, Some(line)));
+    of_kind(ProblemKind::LikelyCause).for_each(|line| say(Fact::LikelyCause, Some(line)));
+    of_kind(ProblemKind::Sink).for_each(|line| say(Fact::SinkProblem, Some(line)));
+    let error_time = p
+        .last_error_at
+        .map_or_else(String::new, |at| format_utc_time(at) + ": ");
+    of_kind(ProblemKind::LastError).for_each(|line| say(Fact::LastError, Some(format!("{error_time}{line}"))));
     let per_second = p.published_per_second;
     say(
         Fact::Published,
@@ -136,21 +155,36 @@ pub(super) fn status_detail_lines(pipeline: &PipelineReport) -> Vec<StatusLine> 
     let (claimed, records, bytes) = (p.states.claimed, p.in_flight_records, format_size(p.in_flight_bytes));
     let claimed = format!("{claimed} in flight; with the sink: {records}, {bytes}");
     say(Fact::Claimed, Some(claimed));
-    say(Fact::Dead, Some(format_counts_by_reason(&p.events.dead_lettered)));
-    say(Fact::DeadLetters, p.describe_open_dead_letters());
+    let dead = format_counts_by_reason(&p.events.dead_lettered);
+    say(Fact::Dead, Some(format!("{dead} since the process started")));
+    say(
+        Fact::DeadLetters,
+        p.describe_open_dead_letters().map(|found| found.line()),
+    );
     say(Fact::Skipped, Some(format_counts_by_reason(&p.events.skipped)));
-    say(Fact::LeftOut, p.left_out.clone());
-    say(Fact::KeptRows, p.describe_rows_kept_by_cleanup());
+    say(Fact::LeftOut, p.left_out.as_ref().map(Diagnosis::line));
+    say(
+        Fact::KeptRows,
+        p.describe_rows_kept_by_cleanup().map(|found| found.line()),
+    );
     let oldest = match p.oldest_unpublished_seconds {
         seconds if seconds > 0.0 => format!("{} old", format_seconds(seconds)),
         _ => "none".to_owned(),
     };
     say(Fact::OldestUnpublished, Some(oldest));
-    say(Fact::OldestEvent, p.oldest_event.as_ref().map(describe_oldest_event));
+    let event_error = of_kind(ProblemKind::OldestEvent).next();
+    say(
+        Fact::OldestEvent,
+        p.oldest_event
+            .as_ref()
+            .map(|event| describe_oldest_event(event, event_error)),
+    );
     p.sinks
         .iter()
         .for_each(|sink| say(Fact::BusyKey, describe_backlogged_key(sink)));
-    p.sinks.iter().for_each(|sink| say(Fact::Warning, sink.warning.clone()));
+    p.sinks
+        .iter()
+        .for_each(|sink| say(Fact::Warning, sink.warning.as_ref().map(Diagnosis::line)));
     let bytes = p.lag_bytes.map_or("not known yet".to_owned(), |bytes| {
         format!("{} of log", format_size(bytes))
     });
@@ -204,7 +238,7 @@ fn describe_backfill(BackfillReport { rows, total }: BackfillReport) -> String {
     }
 }
 
-fn describe_oldest_event(event: &OldestEvent) -> String {
+fn describe_oldest_event(event: &OldestEvent, error: Option<String>) -> String {
     let OldestEvent {
         position,
         sink,
@@ -217,7 +251,7 @@ fn describe_oldest_event(event: &OldestEvent) -> String {
         .as_ref()
         .map(|id| format!("id {}, ", id.replace(char::is_control, "\u{fffd}")));
     let target = event.target.as_ref().map(|target| format!(" to {target}"));
-    let error = event.last_error.as_ref().map(|error| format!("; last error: {error}"));
+    let error = error.map(|error| format!("; last error: {error}"));
     let key = event.key.as_ref().map(|key| format!("key {key}, "));
     let [id, key, target, error] = [id, key, target, error].map(Option::unwrap_or_default);
     format!("{id}{key}at {position}, for sink {sink}{target}, attempts {attempts}{error}")
@@ -252,8 +286,8 @@ fn describe_sink(sink: &SinkReport) -> String {
             format_seconds(sink.oldest_unpublished_seconds)
         ));
     }
-    if let Some(trouble) = &sink.trouble {
-        add(format!("; {trouble}"));
+    if sink.trouble.is_some() {
+        add("; fails".to_owned());
     }
     if let Some(retry) = &sink.retry {
         add(format!("; {}", describe_retries(retry)));
@@ -294,20 +328,12 @@ fn describe_retries(retry: &SinkRetryReport) -> String {
     format!("tried {times}, next attempt {next}; blocked keys: {}", retry.keys)
 }
 
-fn describe_last_error(p: &PipelineReport) -> Option<String> {
-    let error = p.last_error.as_ref()?;
-    Some(match p.last_error_at {
-        Some(at) => format!("{}: {error}", format_utc_time(at)),
-        None => error.clone(),
-    })
-}
-
 fn describe_pending_events(p: &PipelineReport) -> String {
     let pending = &p.states.pending;
     let bytes = pending.bytes.map_or("not known yet".to_owned(), |bytes| {
         format!("{} of log", format_size(bytes))
     });
-    format!("{bytes}; events read and waiting: {}", p.count_waiting_events())
+    format!("{bytes}; {} read and waiting to be sent", pending.events_read)
 }
 
 /// The sum, followed by the count of each reason that has occurred.
@@ -417,7 +443,6 @@ pub(super) fn format_size(bytes: u64) -> String {
 mod tests {
     use std::sync::Arc;
     use std::time::UNIX_EPOCH;
-
     use tailpost_core::status::{SinkRetry, SourceStatus};
 
     use super::*;
@@ -435,7 +460,7 @@ mod tests {
                     at,
                     ..retry(attempts, true)
                 },
-                "answers 500",
+                &"answers 500".into(),
             )));
             let mut report = Report::from_pipelines([&*status], &ReadinessLimits::default());
             describe_next_retry(&report.pipelines.remove(0)).unwrap()

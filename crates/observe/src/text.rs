@@ -1,19 +1,17 @@
 //! Formats a status report as text for a terminal.
 
+use super::page::health::is_pipeline_stuck;
+use super::report::{PipelineReport, Report};
+use super::status_lines::{describe_state_and_age, status_detail_lines};
 use std::fmt::Write as _;
-
 use tailpost_core::status::State;
 use tailpost_core::status::group_view::GroupView;
-
-use super::page::health::is_pipeline_stuck;
-use super::report::Report;
-use super::status_lines::{describe_state_and_age, status_detail_lines};
 
 /// Width of the label column, in characters.
 const WIDTH: usize = 18;
 
-/// Renders each pipeline as a headline followed by aligned lines of details.
-pub fn render(report: &Report) -> String {
+/// Renders each pipeline as a headline followed by aligned lines of details. `paint` may colour the headline.
+pub fn render(report: &Report, paint: impl Fn(&str, &PipelineReport) -> String) -> String {
     if report.pipelines.is_empty() && render_non_pipeline_sections(report).next().is_none() {
         return "no pipelines\n".to_owned();
     }
@@ -24,7 +22,7 @@ pub fn render(report: &Report) -> String {
             State::Streaming if is_pipeline_stuck(pipeline) => "stuck, but connected to the database",
             _ => &state,
         };
-        let mut text = format!("{}: {state}\n", pipeline.name);
+        let mut text = paint(&format!("{}: {state}", pipeline.name), pipeline) + "\n";
         for fact in status_detail_lines(pipeline) {
             // Writing to a string cannot fail.
             let _ = writeln!(text, "  {:WIDTH$}  {}", fact.fact.label(), fact.text);
@@ -44,14 +42,17 @@ pub fn render_non_pipeline_sections(report: &Report) -> impl Iterator<Item = Str
         format!("{}: invalid, so its change has no effect\n{errors}", file.path)
     });
     let group = report.group.iter().map(render_machine_group);
-    let slots = report.abandoned_slots.iter().map(|slot| format!("{}\n", slot.text));
+    let slots = report
+        .abandoned_slots
+        .iter()
+        .map(|slot| format!("{}\n", slot.text.line()));
     invalid.chain(slots).chain(group)
 }
 
 /// Renders a headline, a line for each machine with its pipelines, and a line for each pipeline whose files differ.
 pub fn render_machine_group(group: &GroupView) -> String {
     let state = match (&group.not_ready_because, group.rebalancing) {
-        (Some(reason), _) => format!("not ready: {reason}"),
+        (Some(reason), _) => format!("not ready: {}", reason.line()),
         (None, true) => "Kafka is assigning the pipelines anew".to_owned(),
         (None, false) => "ready".to_owned(),
     };
@@ -80,7 +81,7 @@ mod tests {
     #[test]
     fn the_text_report_shows_its_fields_in_aligned_lines() {
         let report = Report::from_pipelines([&*eventful()], &ReadinessLimits::default());
-        let text = render(&report);
+        let text = render(&report, |headline, _| headline.to_owned());
         for line in [
             "  ready               no: waiting: connect to <PostgreSQL> & fail",
             "  next retry          attempt 2 of the source in ",
@@ -100,6 +101,6 @@ mod tests {
             );
         }
         assert!(text.starts_with("orders: waiting since "), "{text}");
-        assert_eq!(render(&Report::default()), "no pipelines\n");
+        assert_eq!(render(&Report::default(), |_, _| String::new()), "no pipelines\n");
     }
 }

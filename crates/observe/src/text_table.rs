@@ -1,12 +1,11 @@
 //! The cells of a table with one line for each pipeline.
 
-use tailpost_core::report::diagnosis::Diagnosis;
-use tailpost_core::report::finding::FindingLevel;
-use tailpost_core::status::DEV_WARNING;
-
 use super::page::health::is_pipeline_stuck;
+use super::problems::ProblemKind;
 use super::report::PipelineReport;
 use super::status_lines::{StatusSeverity, format_age, format_size, status_severity};
+use tailpost_core::report::finding::FindingLevel;
+use tailpost_core::status::DEV_WARNING;
 
 pub const HEADINGS: [&str; 7] = ["PIPELINE", "STATE", "FOR", "PUBLISHED", "DEAD", "LAG", "PROBLEM"];
 pub const STATE_COLUMN: usize = 1;
@@ -14,11 +13,22 @@ pub const PROBLEM_COLUMN: usize = HEADINGS.len() - 1;
 
 /// `now` is in seconds since 1970.
 pub fn pipeline_table_row(pipeline: &PipelineReport, now: u64) -> [String; HEADINGS.len()] {
-    let sink_trouble = || {
-        pipeline
-            .sinks
+    let problems = pipeline.problems();
+    let faults = Vec::from_iter(
+        problems
             .iter()
-            .find_map(|sink| Some(format!("sink `{}`: {}", sink.id, sink.trouble.as_ref()?)))
+            .filter(|problem| problem.keeps_from_being_ready())
+            .map(|problem| &*problem.cause),
+    );
+    let of_sink = problems
+        .iter()
+        .find(|problem| matches!(problem.kind, ProblemKind::LikelyCause | ProblemKind::Sink));
+    let problem = match (&pipeline.not_ready_because, of_sink) {
+        (Some(reason), _) if faults.is_empty() => reason.cause().to_owned(),
+        (Some(_), _) => faults.join("; "),
+        (None, Some(problem)) => problem.cause.clone(),
+        (None, None) if pipeline.dev => DEV_WARNING.to_owned(),
+        (None, None) => String::new(),
     };
     [
         pipeline.name.clone(),
@@ -31,15 +41,7 @@ pub fn pipeline_table_row(pipeline: &PipelineReport, now: u64) -> [String; HEADI
         pipeline.states.published.to_string(),
         pipeline.states.dead.max(pipeline.open_dead_letters).to_string(),
         pipeline.lag_bytes.map_or_else(|| "-".to_owned(), format_size),
-        Diagnosis::from_message(
-            pipeline
-                .not_ready_because
-                .clone()
-                .or_else(sink_trouble)
-                .or_else(|| pipeline.dev.then(|| DEV_WARNING.to_owned()))
-                .unwrap_or_default(),
-        )
-        .cause,
+        problem,
     ]
 }
 

@@ -32,11 +32,12 @@ use std::sync::{Arc, OnceLock};
 
 pub use dead_letter::{
     DeadLetterBuilder, DeadLetterError, RestoredEvent, is_malformed_outbox_library_row, restore_for_replay,
+    was_refused_after_masking,
 };
 pub(crate) use encoding::RecordToEncode;
 pub use encoding::{EncodingFailure, EncodingStep, schema_fields_of_dead_letter, write_confluent_wire_format};
 use envelope::EnvelopeWriter;
-pub use error::{EventProblem, ProcessError, was_refused_after_masking, with_remedy_for_masked_event};
+pub use error::{EventProblem, ProcessError, with_remedy_for_masked_event};
 pub(crate) use error::{MismatchRemedy, PartialRecord};
 pub use field::format_as_uuid_or_hex;
 use filter::FilterProcessor;

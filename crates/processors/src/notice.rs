@@ -1,5 +1,7 @@
 //! The faults that processors notice beside their results. A processor only collects them, and its caller reports them.
 
+use tailpost_core::report::{Diagnosis, diagnosis};
+
 use super::validate::{KeyConflicts, SequenceFaults};
 use super::{AnyProcessor, ProcessorChain, UnknownColumn};
 
@@ -9,7 +11,7 @@ pub enum Notice {
     KeyConflicts(KeyConflicts),
     /// The configured columns that their tables lack or have in another type, with the effect in words. The list may
     /// be empty.
-    UnknownColumns(&'static str, Vec<UnknownColumn>),
+    UnknownColumns(Diagnosis, Vec<UnknownColumn>),
     /// This outbox gave one id to two events.
     DuplicateIds(String),
     /// This outbox gave its first null value, and the pipeline file does not ask for tombstones.
@@ -25,7 +27,7 @@ impl ProcessorChain {
         let effect = "a key template of the sink never finds a value: the table has no column of that name";
         report(
             "sink",
-            Notice::UnknownColumns(effect, self.tables.take_unknown_columns()),
+            Notice::UnknownColumns(effect.into(), self.tables.take_unknown_columns()),
         );
     }
 
@@ -39,7 +41,7 @@ impl ProcessorChain {
     }
 
     /// Drains the notices of a dry run, which reports only [`Notice::UnknownColumns`].
-    pub fn take_unknown_columns(&mut self) -> impl Iterator<Item = (String, &'static str, Vec<UnknownColumn>)> {
+    pub fn take_unknown_columns(&mut self) -> impl Iterator<Item = (String, Diagnosis, Vec<UnknownColumn>)> {
         let mut found = Vec::new();
         self.drain_notices(|id, notice| {
             if let Notice::UnknownColumns(effect, columns) = notice {
@@ -56,24 +58,33 @@ impl AnyProcessor {
             Self::Mask(mask) => {
                 let effect = "a mask rule has no effect: the table has no such column";
                 let columns = mask.take_unknown_columns();
-                report(&mask.id, Notice::UnknownColumns(effect, columns));
+                report(&mask.id, Notice::UnknownColumns(effect.into(), columns));
             }
             Self::Filter(filter) => {
                 let effect = "a filter condition never finds a value: the table has no column of that name";
                 let columns = filter.take_unknown_columns();
-                report(&filter.id, Notice::UnknownColumns(effect, columns));
+                report(&filter.id, Notice::UnknownColumns(effect.into(), columns));
             }
             Self::Outbox(outbox) => {
-                let effect = "an event lacks the field for its key, so its record has no key and is not ordered per \
-                     aggregate. Remedy: name the field in `columns.aggregate_id` or `key` of the outbox processor";
+                let effect = diagnosis!(
+                    "an event lacks the field for its key, so its record has no key and is not ordered per aggregate"
+                )
+                .with_remedy("name the field in `columns.aggregate_id` or `key` of the outbox processor");
                 let columns = outbox.take_missing_key_fields();
                 report(&outbox.id, Notice::UnknownColumns(effect, columns));
-                let effect = "`payload_template` gives broken JSON, because this field is a text without quotes or a \
-                     document in quotes. Remedy: write it as `${json:FIELD}`, without quotes";
+                let effect = diagnosis!(
+                    "`payload_template` gives broken JSON, because this field is a text without quotes or a document \
+                     in quotes"
+                )
+                .with_remedy("write it as `${json:FIELD}`, without quotes");
                 let columns = outbox.take_misquoted_fields();
                 report(&outbox.id, Notice::UnknownColumns(effect, columns));
-                let effect = "a message is not valid JSON, so it is sent whole, without its key, type and id. Remedy: \
-                     fix the application. In PostgreSQL, a cast of the message to `json` refuses such a message";
+                let effect =
+                    diagnosis!("a message is not valid JSON, so it is sent whole, without its key, type and id")
+                        .with_remedy(
+                            "fix the application. In PostgreSQL, a cast of the message to `json` refuses such a \
+                             message",
+                        );
                 let columns = outbox.broken_messages.take_unreported();
                 report(&outbox.id, Notice::UnknownColumns(effect, columns));
                 for name in outbox.take_outboxes_with_duplicate_ids() {

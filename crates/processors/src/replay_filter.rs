@@ -12,6 +12,7 @@ use tailpost_config::{FilterConfig, OutboxConfig, Pipeline, ProcessorConfig};
 use tailpost_core::event::{Change, ChangeEvent};
 use tailpost_core::position::RowIdentity;
 use tailpost_core::record::Record;
+use tailpost_core::report::log_failure;
 use tailpost_core::skip::SkipReason;
 
 use super::filter::FilterProcessor;
@@ -291,7 +292,7 @@ impl ProcessorChain {
                     EventProblem::OutOfSequence { .. } | EventProblem::KeyConflict { .. }
                 ) =>
             {
-                tracing::warn!(at = %error.position, %error, "event skipped");
+                log_failure!(warn, error = error, at = %error.position, "event skipped");
                 Ok(ProcessOutcome::Skip(error.skip_reason()))
             }
             result => result,

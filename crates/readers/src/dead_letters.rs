@@ -24,8 +24,13 @@ pub async fn read_dead_lettered_events(
                 .unprocessed_event()
                 .is_some_and(|stored| restore_for_replay(&stored, pipeline, None).is_err())
         };
-        let needs_original = letter.is_payload_omitted()
-            || are_events_named_by_id && (was_refused_after_masking(&letter.error) || cannot_be_restored());
+        let was_masked = || {
+            letter
+                .unprocessed_event()
+                .is_some_and(|stored| was_refused_after_masking(&stored))
+        };
+        let needs_original =
+            letter.is_payload_omitted() || are_events_named_by_id && (was_masked() || cannot_be_restored());
         if !needs_original {
             refused.add(letter.position, letter.event_id, letter.key);
         }

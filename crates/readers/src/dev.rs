@@ -1,13 +1,12 @@
 //! `tailpost run --dev`: sends to the file's real targets, but reads as a temporary reader does, and stores nothing.
 
+use super::isolation::{pipeline_without_side_effects, unique_reader_name};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
-
 use tailpost_config::{BackoffConfig, Pipeline, ProcessorConfig, SchemaRegistration};
 use tailpost_core::acks::Acks;
-use tailpost_core::report::diagnosis::Diagnosis;
-use tailpost_core::report::error_text::error_chain;
+use tailpost_core::report::Failure;
 use tailpost_core::report::shell::pipeline_arguments;
 use tailpost_core::status::{DEV_WARNING, PipelineStatus, RequiredAccess};
 use tailpost_factories::sinks::{AnySink, SinkFactory};
@@ -23,8 +22,6 @@ use tailpost_stores::earlier_runs::{PipelinePresence, StateFileKind};
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tracing::Instrument;
-
-use super::isolation::{pipeline_without_side_effects, unique_reader_name};
 
 /// Somebody waits for the first event, and the servers are near.
 const QUICK_RESTART: BackoffConfig = BackoffConfig {
@@ -74,9 +71,7 @@ pub async fn run_dev_pipeline(
                     pipeline_arguments(&file, &state_dir)
                 )
             });
-            Diagnosis::from_message(error_chain(error))
-                .with_added_remedy(remedy)
-                .to_string()
+            error.diagnosis().with_remedies(remedy)
         });
         report_end(&status, failure);
         result

@@ -10,6 +10,7 @@ use tailpost_core::position::{EventPosition, Position, RowIdentity};
 use tailpost_core::receipt::DeliveryReceipt;
 use tailpost_core::record::Record;
 use tailpost_core::record::encoded::RecordPart;
+use tailpost_core::report::{Diagnosis, Failure};
 use tailpost_core::skip::SkipReason;
 use tailpost_factories::sources;
 use tailpost_factories::sources::TemporaryPublication;
@@ -28,7 +29,7 @@ const REGISTRY_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a call waits for events.
 const POLL_TIMEOUT: Duration = Duration::from_millis(100);
 
-#[derive(Debug, thiserror::Error)]
+#[derive(Debug, thiserror::Error, Failure)]
 pub enum ScanError {
     #[error(transparent)]
     Source(#[from] SourceError),
@@ -159,7 +160,7 @@ impl EventScan {
     }
 
     /// The reasons why events of the selected tables may not have reached this reader.
-    pub fn reasons_events_may_be_missing(&self) -> Vec<String> {
+    pub fn reasons_events_may_be_missing(&self) -> Vec<Diagnosis> {
         self.source.status.snapshot().not_captured
     }
 

@@ -3,6 +3,7 @@
 use tailpost_config::Pipeline;
 use tailpost_core::batch::LogBatch;
 use tailpost_core::position::Position;
+use tailpost_core::report::Diagnosis;
 use tailpost_source::SourceError;
 use tailpost_source::contract::TemporaryReaderStart;
 
@@ -15,7 +16,7 @@ pub async fn read_batches_to_log_end(
     pipeline: &Pipeline,
     checkpoint: Position,
     mut take: impl FnMut(LogBatch) -> Result<(), SourceError>,
-) -> Result<Vec<String>, SourceError> {
+) -> Result<Vec<Diagnosis>, SourceError> {
     let reader = pipeline_without_side_effects(pipeline.clone(), "cleanup", &TemporaryReaderStart::Checkpoint);
     let plan = SourcePlan::whole_log_from(Some(checkpoint));
     let mut source = DirectSource::start(&reader, "cleanup", plan, ReadUntil::LogEnd);

@@ -10,6 +10,7 @@ use tailpost_config as config;
 use tailpost_core::delivery::{DeliveryError, DeliveryErrorKind};
 use tailpost_core::record::Record;
 use tailpost_core::report::finding::Finding;
+use tailpost_core::report::{Diagnosis, diagnosis};
 use tailpost_sink::writer_thread::BlockingWriter;
 use tailpost_sink::{OpenOutputFileError, json_line};
 use tailpost_stores::disk::{PathRequirement, RequiredWritablePath};
@@ -65,9 +66,6 @@ pub struct FileLineWriter {
     lines: Vec<u8>,
 }
 
-const LOCKED: &str =
-    "another process writes to it. Remedy: stop the pipeline first, or use a copy of the file with another `path`";
-
 impl FileLineWriter {
     /// Opens or creates the file. A partial last line from a crash is removed; its event will be delivered again.
     ///
@@ -78,7 +76,7 @@ impl FileLineWriter {
             let mut file = OpenOptions::new().read(true).append(true).create(true).open(path)?;
             // Lock the file first, so that the truncation cannot cut off a line that another process is writing.
             file.try_lock().map_err(|error| match error {
-                TryLockError::WouldBlock => io::Error::new(io::ErrorKind::WouldBlock, LOCKED),
+                TryLockError::WouldBlock => io::Error::new(io::ErrorKind::WouldBlock, "another process writes to it"),
                 TryLockError::Error(error) => error,
             })?;
             let length = complete_lines_len(&mut file)?;
@@ -117,7 +115,7 @@ impl BlockingWriter for FileLineWriter {
         let unavailable = |error: &io::Error| {
             DeliveryError::new(
                 DeliveryErrorKind::Unavailable,
-                format!(
+                diagnosis!(
                     "cannot write to `{}`: {error}; {}",
                     self.path.display(),
                     remedy_for_io_error(error)
@@ -142,12 +140,12 @@ impl BlockingWriter for FileLineWriter {
 }
 
 /// The advice to show to the operator while a failed write is retried.
-fn remedy_for_io_error(error: &io::Error) -> &'static str {
+fn remedy_for_io_error(error: &io::Error) -> Diagnosis {
     match error.kind() {
         ErrorKind::StorageFull | ErrorKind::QuotaExceeded => {
-            "expected room for the lines. Remedy: make room on its disk"
+            diagnosis!("expected room for the lines").with_remedy("make room on its disk")
         }
-        _ => "expected a writable file. Remedy: check its disk and the permissions of the process",
+        _ => diagnosis!("expected a writable file").with_remedy("check its disk and the permissions of the process"),
     }
 }
 
@@ -173,6 +171,8 @@ fn render_json_lines(lines: &mut Vec<u8>, records: &[Record], write: fn(&mut Vec
 #[cfg(test)]
 mod tests {
     use std::fs;
+
+    use tailpost_core::report::Failure;
 
     use super::*;
 
@@ -217,6 +217,9 @@ mod tests {
     fn a_path_in_a_missing_folder_is_a_permanent_error() {
         let error = FileLineWriter::open(Path::new("/nowhere/events.jsonl")).unwrap_err();
         assert!(!error.is_transient());
-        assert_eq!(error.to_string(), "cannot open `/nowhere/events.jsonl` to append lines");
+        assert_eq!(
+            error.diagnosis().line(),
+            "cannot open `/nowhere/events.jsonl` to append lines"
+        );
     }
 }

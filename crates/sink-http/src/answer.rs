@@ -6,6 +6,7 @@ use reqwest::header::{HeaderMap, LOCATION};
 use tailpost_clients::http::parse_retry_after;
 use tailpost_config as config;
 use tailpost_core::delivery::RecordFault;
+use tailpost_core::report::diagnosis;
 use tailpost_core::report::error_text::one_line_excerpt;
 use tailpost_sink::engine::{AttemptFailure, DeliveryVerdict};
 
@@ -19,7 +20,7 @@ pub(crate) fn turn_409_refusal_into_retry(
 ) -> DeliveryVerdict {
     match verdict {
         DeliveryVerdict::Refused { said, .. } => DeliveryVerdict::Later {
-            why: format!("{host} answers 409: an earlier request for this event may still be running"),
+            why: diagnosis!("{host} answers 409: an earlier request for this event may still be running"),
             said,
             after: parse_retry_after(headers, now),
             how: AttemptFailure::Answered,
@@ -59,7 +60,7 @@ impl StatusCodeRules {
             return DeliveryVerdict::Accepted;
         }
         let said = one_line_excerpt(body);
-        let answer = format!("{host} answers {status}");
+        let answer = diagnosis!("{host} answers {status}");
         if self.retry_on.contains(status) {
             return DeliveryVerdict::Later {
                 why: answer,
@@ -75,20 +76,21 @@ impl StatusCodeRules {
         if self.halt_on.contains(status) {
             let or_remove = format!("or remove {status} from `halt_on` if it concerns only one event");
             return match status {
-                401 | 403 | 407 => DeliveryVerdict::forbidden(format!(
-                    "{answer}: the target denies access. Remedy: correct `auth`, `tls` or `headers` of the sink, \
-                     {or_remove}"
-                )),
+                401 | 403 | 407 => DeliveryVerdict::forbidden(
+                    diagnosis!("{answer}: the target denies access")
+                        .with_remedy(format!("correct `auth`, `tls` or `headers` of the sink, {or_remove}")),
+                ),
                 _ => DeliveryVerdict::Fatal {
-                    why: format!("{answer}, which is in `halt_on`. Remedy: check the target, {or_remove}"),
+                    why: diagnosis!("{answer}, which is in `halt_on`")
+                        .with_remedy(format!("check the target, {or_remove}")),
                 },
             };
         }
         if let (300..=399, Some(location)) = (status, headers.get(LOCATION)) {
             let said = format!("location: {}", one_line_excerpt(location.as_bytes()));
-            let why = format!(
-                "{answer}: redirects are not followed. Remedy: if the target has moved, set `url` to its new \
-                 address; if the redirect leads to a login page, correct the sink's login"
+            let why = diagnosis!("{answer}: redirects are not followed").with_remedy(
+                "if the target has moved, set `url` to its new address; if the redirect leads to a login page, \
+                 correct the sink's login",
             );
             return DeliveryVerdict::Refused {
                 why,
@@ -97,7 +99,7 @@ impl StatusCodeRules {
             };
         }
         DeliveryVerdict::Refused {
-            why: format!(
+            why: diagnosis!(
                 "{answer}: the event is refused, because this status is neither in `success` nor in `retry_on`"
             ),
             said,
@@ -151,10 +153,10 @@ mod tests {
             "http://h answers 400: the event is refused, because this status is neither in `success` nor in `retry_on`";
         assert_eq!(
             refused(400, &[], b"no\nsuch field"),
-            (why.to_owned(), "no such field".to_owned())
+            (why.into(), "no such field".to_owned())
         );
         let (why, said) = refused(302, &[(LOCATION, "https://h/x")], b"");
-        assert!(why.contains("redirects are not followed"), "{why}");
+        assert!(why.line().contains("redirects are not followed"), "{why:?}");
         assert_eq!(said, "location: https://h/x");
     }
 
@@ -176,7 +178,7 @@ mod tests {
     fn a_response_body_is_shown_on_one_line_and_truncated() {
         let said = |body: &[u8]| match verdict(500, &[], body) {
             DeliveryVerdict::Later { why, said, .. } => {
-                assert_eq!(why, "http://h answers 500", "a log has none of it");
+                assert_eq!(why, "http://h answers 500".into(), "a log has none of it");
                 said
             }
             other => panic!("{other:?}"),

@@ -1,15 +1,14 @@
 //! The sink's HTTP clients. They change when the certificate files do.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
-
 use reqwest::Client;
 use rustls::ClientConfig;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 use tailpost_clients::certificate_renewal::CertificateFileStamps;
 use tailpost_clients::http::HttpClientError;
 use tailpost_clients::{http, tls};
 use tailpost_config as config;
-use tailpost_core::report::error_text::error_chain;
+use tailpost_core::report::log_failure;
 
 /// Idle connections are closed after this time, which is shorter than the timeout of most servers and load balancers.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -61,7 +60,7 @@ impl TlsReloadingHttpClient {
             current.files = CertificateFileStamps::from_tls_settings(&self.config.tls);
             match CurrentClient::load(&self.config) {
                 Ok(renewed) => *current = renewed,
-                Err(error) => tracing::warn!(error = error_chain(&error), "the sink keeps its earlier certificates"),
+                Err(error) => log_failure!(warn, error = error, "the sink keeps its earlier certificates"),
             }
         }
         current

@@ -11,19 +11,18 @@ mod evidence;
 mod request;
 mod target;
 
-use std::sync::Arc;
-use std::time::Duration;
-
 use answer::StatusCodeRules;
 use client::TlsReloadingHttpClient;
 use evidence::TargetEvidence;
 use request::HttpRequestFactory;
+use std::sync::Arc;
+use std::time::Duration;
 use tailpost_clients::http;
 use tailpost_clients::http::HttpClientError;
 use tailpost_config as config;
 use tailpost_core::acks::Acks;
-use tailpost_core::report::error_text::error_chain;
 use tailpost_core::report::finding::Finding;
+use tailpost_core::report::{Failure, diagnosis};
 use tailpost_core::status::PipelineStatus;
 use tailpost_sink::engine::{BatchLimits, BatchTopics, ConcurrencyLimit, EngineSettings, EngineSink, RecordsPerKey};
 use target::HttpTarget;
@@ -70,7 +69,7 @@ pub fn start(
 /// Checks that the target's host accepts TCP connections. Sends no request, because a request could have side effects.
 pub async fn check_http_sink(config: &config::HttpSinkConfig) -> Vec<Finding> {
     if let Err(error) = TlsReloadingHttpClient::new(config) {
-        return vec![Finding::bad("HTTP client", error_chain(&error))];
+        return vec![Finding::bad("HTTP client", error.diagnosis())];
     }
     // The host is in the literal text at the start of the URL template.
     let beginning = match config.url.parts().first() {
@@ -92,11 +91,12 @@ pub async fn check_http_sink(config: &config::HttpSinkConfig) -> Vec<Finding> {
         Ok(Ok(_)) => Finding::good(subject, "accepts connections; no request was sent"),
         Ok(Err(error)) => Finding::bad(
             subject,
-            format!("{error}. Remedy: start the server, or correct {setting}"),
+            diagnosis!("{error}").with_remedy(format!("start the server, or correct {setting}")),
         ),
         Err(_) => Finding::bad(
             subject,
-            format!("no connection within {CHECK_TIMEOUT:?}. Remedy: start the server, or correct {setting}"),
+            diagnosis!("no connection within {CHECK_TIMEOUT:?}")
+                .with_remedy(format!("start the server, or correct {setting}")),
         ),
     }]
 }

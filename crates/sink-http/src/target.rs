@@ -10,8 +10,9 @@ use tailpost_config::HttpMethod;
 use tailpost_core::delivery::RecordFault;
 use tailpost_core::record::Record;
 use tailpost_core::report::error_text::error_chain;
+use tailpost_core::report::{Diagnosis, diagnosis};
 use tailpost_sink::engine::{
-    AttemptFailure, AttemptVerdicts, DeliveryJob, DeliveryVerdict, REFUSED_CERTIFICATE, SLOW_TARGET, TargetClient,
+    AttemptFailure, AttemptVerdicts, DeliveryJob, DeliveryVerdict, TargetClient, refused_certificate, slow_target,
 };
 use tokio::time::{Instant, sleep, timeout};
 
@@ -38,7 +39,7 @@ pub(crate) struct HttpTarget {
     pub(crate) evidence: TargetEvidence,
 }
 
-fn refused_verdict(why: String) -> DeliveryVerdict {
+fn refused_verdict(why: Diagnosis) -> DeliveryVerdict {
     DeliveryVerdict::refused(RecordFault::Refused, why)
 }
 
@@ -67,33 +68,33 @@ impl TargetClient for HttpTarget {
         record.value.as_ref().map_or(0, |value| value.len() as u64)
     }
 
-    fn remedy_for_failure(how: AttemptFailure) -> Option<&'static str> {
+    fn remedy_for_failure(how: AttemptFailure) -> Option<Diagnosis> {
         Some(match how {
             AttemptFailure::Unreached => {
-                "expected a connection. Remedy: start the target, or correct `url` of the sink"
+                diagnosis!("expected a connection").with_remedy("start the target, or correct `url` of the sink")
             }
-            AttemptFailure::Away => {
-                "tailpost waits, as in an outage. Remedy: check the target behind the proxy. If only this event is at \
-                 fault, `tailpost give-up` makes it a dead letter"
-            }
+            AttemptFailure::Away => diagnosis!("tailpost waits, as in an outage").with_remedy(
+                "check the target behind the proxy. If only this event is at fault, `tailpost give-up` makes it a \
+                 dead letter",
+            ),
             AttemptFailure::Busy | AttemptFailure::Overloaded => {
                 "expected a status in `success`: the target is unavailable or overloaded; tailpost waits and retries"
+                    .into()
             }
-            AttemptFailure::TimedOut => {
-                "tailpost waits, as in an outage. Remedy: check the target and any proxy before it. If it is only slow, \
-                 lower `concurrency`, or raise `retry.attempt_timeout`. If only this event is at fault, `tailpost \
-                 give-up` makes it a dead letter"
-            }
-            AttemptFailure::Cut => {
-                "tailpost waits, as in an outage. Remedy: check the target and any proxy before it. If only this event \
-                 is at fault, `tailpost give-up` makes it a dead letter"
-            }
-            AttemptFailure::TimedOutByEvent => SLOW_TARGET,
+            AttemptFailure::TimedOut => diagnosis!("tailpost waits, as in an outage").with_remedy(
+                "check the target and any proxy before it. If it is only slow, lower `concurrency`, or raise \
+                 `retry.attempt_timeout`. If only this event is at fault, `tailpost give-up` makes it a dead letter",
+            ),
+            AttemptFailure::Cut => diagnosis!("tailpost waits, as in an outage").with_remedy(
+                "check the target and any proxy before it. If only this event is at fault, `tailpost give-up` makes \
+                 it a dead letter",
+            ),
+            AttemptFailure::TimedOutByEvent => slow_target(),
             AttemptFailure::Denied => return None,
-            AttemptFailure::Certificate => REFUSED_CERTIFICATE,
+            AttemptFailure::Certificate => refused_certificate(),
             AttemptFailure::CutByEvent | AttemptFailure::Answered | AttemptFailure::Missing => {
-                "expected a complete answer with a status in `success`. Remedy: check the target; the request is \
-                 retried"
+                diagnosis!("expected a complete answer with a status in `success`")
+                    .with_remedy("check the target; the request is retried")
             }
         })
     }
@@ -127,7 +128,7 @@ impl HttpTarget {
             let probes = (0..probes).map(|_| self.client.unconnected().ok().map(|client| probe(&client)));
             if self.evidence.is_healthy_after(probes, limit).await {
                 *how = by_event;
-                why.push_str("; the target answered other requests just before and after");
+                *why = diagnosis!("{why}; the target answered other requests just before and after");
             }
         }
         Some(verdict)
@@ -139,13 +140,14 @@ impl HttpTarget {
         };
         let url = match Url::parse(url) {
             Ok(url) => url,
-            Err(error) => return refused_verdict(format!("the URL for this event is invalid: {error}")),
+            Err(error) => return refused_verdict(diagnosis!("the URL for this event is invalid: {error}")),
         };
         let host = url.origin().ascii_serialization();
         let body = match self.requests.build_body(&job.items) {
             Ok(body) => body,
             Err(NotBatchable { .. }) => {
-                let why = "the event's value is not JSON, which `batch` requires. Remedy: remove `batch`, or set `body: envelope`";
+                let why = diagnosis!("the event's value is not JSON, which `batch` requires")
+                    .with_remedy("remove `batch`, or set `body: envelope`");
                 return refused_verdict(why.to_owned());
             }
         };
@@ -155,14 +157,14 @@ impl HttpTarget {
             .map(|item| item.record.headers.len())
             .find(|count| *count > MAX_HEADERS)
         {
-            return refused_verdict(format!(
+            return refused_verdict(diagnosis!(
                 "the record has {count} headers, expected at most {MAX_HEADERS} for one request"
             ));
         }
         match self.send_request(client, job, url, &host, body).await {
             Ok(verdict) => verdict,
             // The request could not be built, for example because its URL is too long.
-            Err(error) if error.is_builder() => refused_verdict(error_chain(&error.without_url())),
+            Err(error) if error.is_builder() => refused_verdict(error_chain(&error.without_url()).into()),
             Err(error) => {
                 let how = match (error.is_connect(), error.is_timeout()) {
                     _ if tls::is_caused_by_tls_refusal(&error) => AttemptFailure::Certificate,
@@ -170,7 +172,7 @@ impl HttpTarget {
                     (false, true) => AttemptFailure::TimedOut,
                     (false, false) => AttemptFailure::Cut,
                 };
-                DeliveryVerdict::retry_later(how, format!("{host}: {}", error_chain(&error.without_url())))
+                DeliveryVerdict::retry_later(how, diagnosis!("{host}: {}", error_chain(&error.without_url())))
             }
         }
     }

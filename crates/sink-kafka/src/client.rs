@@ -22,7 +22,7 @@ use tailpost_config as config;
 use tailpost_core::acks::{Acks, Seq};
 use tailpost_core::delivery::{DeliveryError, DeliveryErrorKind};
 use tailpost_core::record::Record;
-use tailpost_core::report::diagnosis::Diagnosis;
+use tailpost_core::report::{Diagnosis, diagnosis, log_failure};
 use tailpost_core::status::{PipelineStatus, RequiredAccess};
 use tokio::sync::Notify;
 
@@ -233,9 +233,7 @@ impl SinkProducerContext {
         };
         if let Some(mut failure) = failure {
             if let Some(reason) = brokers_reason {
-                let mut diagnosis = Diagnosis::from_message(&failure.text);
-                diagnosis.cause = format!("{}; the broker says: {reason}", diagnosis.cause);
-                failure.text = diagnosis.to_string();
+                failure.text = diagnosis!("{failure}; the broker says: {reason}");
             }
             self.report_failed_record(opaque, failure);
         }
@@ -300,7 +298,7 @@ impl SinkProducerContext {
     }
 
     /// Ends the sink, so that a new one reads the cluster's limits and the certificate files again.
-    pub(crate) fn request_sink_restart(&self, reason: String) {
+    pub(crate) fn request_sink_restart(&self, reason: Diagnosis) {
         self.report_sink_broken(unavailable_error(reason));
     }
 
@@ -341,7 +339,7 @@ impl SinkProducerContext {
     }
 
     /// Returns false if no broker answers at all, because the status then keeps showing that problem.
-    pub(crate) fn show_slow_call(&self, text: String) -> bool {
+    pub(crate) fn show_slow_call(&self, text: Diagnosis) -> bool {
         let is_shown = self.wait_reason() != Some(SinkWaitReason::NoAnswer);
         if is_shown {
             self.set_wait_reason(Some(SinkWaitReason::SlowCall(text)));
@@ -364,7 +362,7 @@ impl SinkProducerContext {
 
     /// Sets the diagnosed cause of the wait, which the status shows in place of the obstacle; `None` if no cause is
     /// known.
-    pub(crate) fn set_diagnosed_wait_cause(&self, cause: Option<String>) {
+    pub(crate) fn set_diagnosed_wait_cause(&self, cause: Option<Diagnosis>) {
         self.update_wait_state(|waiting| waiting.cause = cause);
     }
 
@@ -395,7 +393,7 @@ impl SinkProducerContext {
         let pipeline = &self.status.name;
         let sink = &self.status.sink;
         match &text {
-            Some(text) => tracing::warn!(pipeline, sink, error = %text, "waiting for Kafka"),
+            Some(text) => log_failure!(warn, error = text, pipeline, sink, "waiting for Kafka"),
             None => tracing::info!(pipeline, sink, "Kafka answers again"),
         }
         self.status.set_sink_problem(text);
@@ -413,10 +411,11 @@ impl ThrottleListener for SinkProducerContext {
                 let pipeline = &self.status.name;
                 let sink = &self.status.sink;
                 let error = throttled_message(self.bootstrap.brokers());
-                tracing::warn!(
+                log_failure!(
+                    warn,
+                    error = error,
                     pipeline,
                     sink,
-                    error,
                     delay_ms = delay.as_millis(),
                     "the delivery is slowed down"
                 );
@@ -472,10 +471,8 @@ impl ClientContext for SinkProducerContext {
                     .rsplit(':')
                     .find(|part| part.contains("alert") && part.contains("certificate"))
                     .unwrap_or(reason);
-                let text = format!(
-                    "Kafka at {brokers} refuses the client's certificate ({reason}). Remedy: renew the files that \
-                     client_conf names"
-                );
+                let text = diagnosis!("Kafka at {brokers} refuses the client's certificate ({reason})")
+                    .with_remedy("renew the files that client_conf names");
                 self.status
                     .record_denial_if_allowed_to_wait(RequiredAccess::SinkLogin, &text);
                 self.report_sink_broken(DeliveryError::refused(text));

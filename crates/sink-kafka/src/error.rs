@@ -6,6 +6,7 @@ use tailpost_clients::kafka::remedies::{advice_for_rejection, explain_client_err
 use tailpost_clients::kafka::transaction::{TransactionError, TransactionErrorKind, is_fenced};
 use tailpost_config as config;
 use tailpost_core::delivery::{DeliveryError, DeliveryErrorKind, RecordFault};
+use tailpost_core::report::diagnosis;
 use tailpost_sink::KafkaSinkError;
 
 /// The error for a producer that cannot be created. It omits the values of settings, which can be secrets.
@@ -59,7 +60,7 @@ pub(crate) fn delivery_error(error: &KafkaError, topic: &str, provider: KafkaPro
     };
     DeliveryError::new(
         kind,
-        format!("cannot deliver to topic `{topic}`: {code}. Remedy: {remedy}"),
+        diagnosis!("cannot deliver to topic `{topic}`: {code}").with_remedy(remedy),
     )
 }
 
@@ -67,10 +68,8 @@ pub(crate) fn delivery_error(error: &KafkaError, topic: &str, provider: KafkaPro
 pub(crate) fn unknown_partition_error(topic: &str) -> DeliveryError {
     DeliveryError::new(
         DeliveryErrorKind::Record(RecordFault::Refused),
-        format!(
-            "cannot deliver to topic `{topic}`: the partition that the event names does not exist. Remedy: add \
-             partitions to the topic, or remove `columns.partition` from the outbox processor"
-        ),
+        diagnosis!("cannot deliver to topic `{topic}`: the partition that the event names does not exist")
+            .with_remedy("add partitions to the topic, or remove `columns.partition` from the outbox processor"),
     )
 }
 
@@ -78,10 +77,8 @@ pub(crate) fn unknown_partition_error(topic: &str) -> DeliveryError {
 pub(crate) fn missing_key_error(topic: &str) -> DeliveryError {
     DeliveryError::new(
         DeliveryErrorKind::Record(RecordFault::Refused),
-        format!(
-            "cannot deliver to topic `{topic}`: the record has no key, and a compacted topic needs one. Remedy: give \
-             each event an aggregate id or a `key`, or set cleanup.policy=delete for the topic"
-        ),
+        diagnosis!("cannot deliver to topic `{topic}`: the record has no key, and a compacted topic needs one")
+            .with_remedy("give each event an aggregate id or a `key`, or set cleanup.policy=delete for the topic"),
     )
 }
 
@@ -92,7 +89,7 @@ pub(crate) fn checkpoint_delivery_error(error: &KafkaError, topic: &str, provide
         DeliveryErrorKind::Record(_) => DeliveryErrorKind::Refused,
         other => other,
     };
-    DeliveryError::new(kind, format!("cannot save the checkpoint: {text}"))
+    DeliveryError::new(kind, diagnosis!("cannot save the checkpoint: {text}"))
 }
 
 /// The error for a failed transaction call. `action` names the step that was tried.
@@ -105,7 +102,7 @@ pub(crate) fn transaction_error(
     let TransactionError { kind, code, reason } = error;
     if let Some(remedy) = advice_for_rejection(code, transactional_id, provider) {
         return KafkaSinkError::Refused {
-            text: format!("cannot {action}: {reason}. Remedy: {remedy}"),
+            text: diagnosis!("cannot {action}: {reason}").with_remedy(remedy),
         };
     }
     match kind {
@@ -114,12 +111,12 @@ pub(crate) fn transaction_error(
             reason,
         },
         TransactionErrorKind::Fatal => KafkaSinkError::Fatal {
-            reason: format!("cannot {action}: {reason}"),
+            reason: diagnosis!("cannot {action}: {reason}"),
         },
         // Use our own text: librdkafka's text for this error is advice for programmers.
         TransactionErrorKind::Unfinished => KafkaSinkError::Transaction {
             action,
-            reason: format!("it took longer than transaction.timeout.ms ({code})"),
+            reason: diagnosis!("it took longer than transaction.timeout.ms ({code})"),
         },
         TransactionErrorKind::Abortable => KafkaSinkError::Transaction { action, reason },
     }

@@ -51,6 +51,7 @@ use tailpost_config as config;
 use tailpost_core::acks::{Acks, Seq};
 use tailpost_core::delivery::DeliveryError;
 use tailpost_core::record::outgoing::OutgoingRecord;
+use tailpost_core::report::diagnosis;
 use tailpost_core::status::PipelineStatus;
 use tailpost_sink::{ExactlyOnce, KafkaSinkError, ReturnReason, ReturnedRecord, Sink, SinkError, send_as_plain_record};
 use tokio::task::JoinHandle;
@@ -186,11 +187,11 @@ impl KafkaSink {
         Some(if is_fenced(code) {
             KafkaSinkError::Fenced {
                 transactional_id: self.settings.config.transactional_id.clone(),
-                reason,
+                reason: reason.into(),
             }
         } else {
             KafkaSinkError::Fatal {
-                reason: format!("{code}: {reason}"),
+                reason: diagnosis!("{code}: {reason}"),
             }
         })
     }

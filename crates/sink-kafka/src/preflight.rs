@@ -19,6 +19,7 @@ use tailpost_config::syntax::pattern::PrefixPattern;
 use tailpost_core::record::Record;
 use tailpost_core::report::finding::Finding;
 use tailpost_core::report::plural::count_of;
+use tailpost_core::report::{Diagnosis, Failure, diagnosis};
 
 use super::client::{configured_client_property, producer_config, transaction_timeout, wanted_batch_size};
 use super::diagnosis::reachability;
@@ -49,7 +50,7 @@ pub async fn check_kafka_sink(
     let subject = format!("Kafka {}", kafka.brokers);
     let (copy, pipeline) = (kafka.clone(), pipeline.clone());
     let looked = tokio::task::spawn_blocking(move || check_cluster(&copy, &pipeline, topics, &samples, leads)).await;
-    let mut findings = match looked.unwrap_or_else(|panic| Err(panic.to_string())) {
+    let mut findings = match looked.unwrap_or_else(|panic| Err(panic.to_string().into())) {
         Ok(findings) => findings,
         Err(text) => return vec![Finding::bad(subject, text)],
     };
@@ -68,8 +69,8 @@ fn check_cluster(
     topics: BTreeSet<String>,
     samples: &[Record],
     leads: bool,
-) -> Result<Vec<Finding>, String> {
-    let unusable = |error| producer_creation_error(&error, kafka).to_string();
+) -> Result<Vec<Finding>, Diagnosis> {
+    let unusable = |error| producer_creation_error(&error, kafka).diagnosis();
     let transactional = leads && pipeline.transactional_id().is_some();
     // librdkafka finds conflicts between settings only when it creates a client. So create a client that has no brokers
     // to connect to.
@@ -79,10 +80,10 @@ fn check_cluster(
         .set_log_level(RDKafkaLogLevel::Emerg)
         .create::<BaseProducer>()
         .map_err(unusable)?;
-    reachability::fetch_cluster_metadata(kafka, REQUEST_TIMEOUT).map_err(|error| error.to_string())?;
+    reachability::fetch_cluster_metadata(kafka, REQUEST_TIMEOUT).map_err(|error| error.diagnosis())?;
     let admin = KafkaAdmin::new(kafka).map_err(unusable)?;
     // The admin client can only query brokers that it knows from its own metadata request.
-    let metadata = admin.fetch_metadata(None).map_err(|error| error.to_string())?;
+    let metadata = admin.fetch_metadata(None).map_err(|error| error.diagnosis())?;
     let broker = first_broker_id(&metadata, admin.brokers()).map_err(|error| error.text)?;
     let provider = admin.provider().name().map(|name| format!(" ({name})"));
     let mut findings = vec![Finding::good(
@@ -228,10 +229,10 @@ fn check_missing_topic(
         let finding = if switches.contains(&Some("false")) {
             Finding::bad(
                 subject,
-                format!("does not exist, and automatic creation is off. Remedy: {remedy}"),
+                diagnosis!("does not exist, and automatic creation is off").with_remedy(remedy),
             )
         } else {
-            Finding::warning(subject, format!("does not exist. Remedy: {remedy}"))
+            Finding::warning(subject, diagnosis!("does not exist").with_remedy(remedy))
         };
         return (finding, None);
     };
@@ -254,18 +255,16 @@ fn check_missing_topic(
 fn check_sample_records(kafka: &config::KafkaConfig, samples: &[&Record], settings: &KafkaSettings) -> Option<Finding> {
     let subject = format!("topic {}", samples.first()?.topic);
     if settings.has_cleanup_policy("compact") == Some(true) && samples.iter().any(|record| record.key.is_none()) {
-        let text = "is compacted, and refuses the tried rows that have no key. Remedy: give each event a key, or set \
-                    cleanup.policy=delete";
+        let text = diagnosis!("is compacted, and refuses the tried rows that have no key")
+            .with_remedy("give each event a key, or set cleanup.policy=delete");
         return Some(Finding::bad(subject, text));
     }
     let limit: u64 = settings
         .numeric_value("max.message.bytes")
         .or_else(|| settings.numeric_value("message.max.bytes"))?;
     let largest = samples.iter().copied().map(single_record_batch_bytes).max()?;
-    let text = format!(
-        "takes up to {limit} bytes, but a tried row has {largest} before any compression. Remedy: raise \
-         max.message.bytes of the topic, or make the payload smaller"
-    );
+    let text = diagnosis!("takes up to {limit} bytes, but a tried row has {largest} before any compression")
+        .with_remedy("raise max.message.bytes of the topic, or make the payload smaller");
     (largest > limit).then(|| {
         if RecordSizeChecker::new(kafka).is_compressed() {
             Finding::warning(subject, text)
@@ -296,7 +295,7 @@ fn check_replicas_of_unlisted_topics(admin: &KafkaAdmin, metadata: &Metadata, na
     let shortage = replicas::find_replica_shortage(admin, metadata, |name| others.contains(&name))?;
     Some(Finding::warning(
         "replicas",
-        format!("events may be routed to this topic: {}", shortage.text),
+        diagnosis!("events may be routed to this topic: {}", shortage.text),
     ))
 }
 
@@ -327,7 +326,8 @@ fn check_transaction_timeout(admin: &KafkaAdmin, kafka: &config::KafkaConfig, br
     (wanted > limit).then(|| {
         Finding::bad(
             "transactions",
-            format!("transaction.timeout.ms is {wanted} ms, which is over the brokers' limit of {limit} ms. Remedy: {remedy}"),
+            diagnosis!("transaction.timeout.ms is {wanted} ms, which is over the brokers' limit of {limit} ms")
+                .with_remedy(remedy),
         )
     })
 }

@@ -4,6 +4,7 @@
 use tailpost_config as config;
 use tailpost_core::delivery::{DeliveryError, DeliveryErrorKind, RecordFault};
 use tailpost_core::record::Record;
+use tailpost_core::report::diagnosis;
 use tokio::task::JoinHandle;
 
 use super::client::{SinkProducerContext, configured_client_property};
@@ -93,16 +94,14 @@ impl RecordSizeChecker {
             } else {
                 ("max.message.bytes", provider.message_size_limit_remedy())
             };
-            format!(
-                "a record of {size} for topic `{name}` is over its {setting} of {}. Remedy: {remedy}, or make the \
-                 payload smaller",
+            diagnosis!(
+                "a record of {size} for topic `{name}` is over its {setting} of {}",
                 topic.limit
             )
+            .with_remedy(format!("{remedy}, or make the payload smaller"))
         } else if let Some(limit) = topic.request_limit.filter(|_| largest > topic.request_room) {
-            format!(
-                "a record of {size} for topic `{name}` is over the brokers' request limit of {limit} bytes. Remedy: {}",
-                provider.request_size_limit_remedy()
-            )
+            diagnosis!("a record of {size} for topic `{name}` is over the brokers' request limit of {limit} bytes")
+                .with_remedy(provider.request_size_limit_remedy())
         } else {
             return unless_over(topic.limit, largest);
         };

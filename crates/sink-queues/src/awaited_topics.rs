@@ -6,6 +6,7 @@
 use std::collections::HashSet;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use tailpost_core::report::diagnosis;
 use tailpost_sink::engine::{AttemptFailure, DeliveryVerdict};
 
 /// The most topics to remember.
@@ -47,9 +48,7 @@ impl AwaitedTopics {
 pub(crate) fn not_subscribed_yet(subject: &str) -> DeliveryVerdict {
     DeliveryVerdict::retry_later(
         AttemptFailure::Missing,
-        format!(
-            "{subject} exists now, but has no subscription yet, and would drop the waiting events. Remedy: subscribe \
-             to it, or restart tailpost to send them anyway"
-        ),
+        diagnosis!("{subject} exists now, but has no subscription yet, and would drop the waiting events")
+            .with_remedy("subscribe to it, or restart tailpost to send them anyway"),
     )
 }

@@ -20,6 +20,7 @@ pub use redis::{ABSENT_IN_REDIS, RedisExactlyOnceSink, RedisTransactionParts, St
 use tailpost_config::{AwsService, Pipeline, QueueConfig, QueueTarget};
 use tailpost_core::acks::Acks;
 use tailpost_core::record::Record;
+use tailpost_core::report::diagnosis;
 use tailpost_core::report::finding::{Finding, FindingLevel};
 use tailpost_core::status::PipelineStatus;
 use tailpost_sink::engine::{BatchLimits, BatchTopics, ConcurrencyLimit, EngineSettings, EngineSink, RecordsPerKey};
@@ -126,9 +127,8 @@ pub async fn check_queue_sink(
     let text = match timeout(CHECK_TIMEOUT, Box::pin(looking)).await {
         Ok(Ok(findings)) => return findings.into_iter().chain(reordering_warning(config)).collect(),
         Ok(Err(error)) => error.text,
-        Err(_) => {
-            format!("the target does not answer within {CHECK_TIMEOUT:?}. Remedy: check the server and the network")
-        }
+        Err(_) => diagnosis!("the target does not answer within {CHECK_TIMEOUT:?}")
+            .with_remedy("check the server and the network"),
     };
     vec![Finding::bad(format!("sink {}", config.id), text)]
 }
@@ -154,9 +154,9 @@ fn reordering_warning(config: &QueueConfig) -> Option<Finding> {
         QueueTarget::Aws(aws) => aws.max_in_flight_per_key,
         QueueTarget::Nats(_) | QueueTarget::Pubsub(_) | QueueTarget::Redis(_) => return None,
     };
-    let text = format!(
-        "`max_in_flight_per_key: {max}`: if the target does not take an event, later events of its key can overtake \
-         it. Remedy: remove that setting if consumers need the order"
-    );
+    let text = diagnosis!(
+        "`max_in_flight_per_key: {max}`: if the target does not take an event, later events of its key can overtake it"
+    )
+    .with_remedy("remove that setting if consumers need the order");
     (max > 1).then(|| Finding::warning(format!("sink {}", config.id), text))
 }

@@ -1,18 +1,16 @@
 //! Writes dead letters to an SQLite file or a shared store.
 
+use super::writer_thread::BlockingWriter;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-
 use tailpost_config::SharedStorage;
 use tailpost_core::dead_letter::DeadLetter;
 use tailpost_core::delivery::DeliveryError;
-use tailpost_core::report::error_text::error_chain;
+use tailpost_core::report::Failure;
 use tailpost_stores::dead_letters::{
     DeadLetterLocation, DeadLetterStore, DeadLetterStoreError, SharedDeadLetters, StoredDeadLetter,
 };
 use tailpost_stores::shared::DedicatedRuntime;
-
-use super::writer_thread::BlockingWriter;
 
 /// An older connection is replaced, because a firewall may have dropped it in silence.
 const MAX_IDLE: Duration = Duration::from_secs(30);
@@ -54,9 +52,9 @@ impl BlockingWriter<DeadLetter> for DeadLetterWriter {
         match self {
             Self::File(store) => store.insert(&letters).map_err(|error| {
                 if error.is_transient() {
-                    DeliveryError::unavailable(error_chain(&error))
+                    DeliveryError::unavailable(error.diagnosis())
                 } else {
-                    DeliveryError::fatal(error_chain(&error))
+                    DeliveryError::fatal(error.diagnosis())
                 }
             }),
             Self::Shared {

@@ -6,10 +6,11 @@ use std::path::PathBuf;
 use tailpost_clients::http::HttpClientError;
 use tailpost_core::delivery::{DeliveryError, DeliveryErrorKind};
 use tailpost_core::report::plural::count_of;
+use tailpost_core::report::{Diagnosis, Failure};
 use tailpost_stores::dead_letters::DeadLetterStoreError;
 
 /// Why a sink ended.
-#[derive(Debug, thiserror::Error)]
+#[derive(Debug, thiserror::Error, Failure)]
 pub enum SinkError {
     #[error(transparent)]
     Kafka(#[from] KafkaSinkError),
@@ -22,12 +23,15 @@ pub enum SinkError {
     /// A delivery failed and this sink will not retry it. The sink must end, so that later records cannot overtake the
     /// failed record.
     #[error("delivery failed")]
+    #[retry(_0.is_transient())]
     Delivery(#[from] DeliveryError),
     /// The target refuses a login or a right that has worked, so the pipeline waits for it.
-    #[error("{reason}")]
-    Denied { reason: String },
+    #[error("{}", reason.cause())]
+    #[retry]
+    Denied { reason: Diagnosis },
     /// Adds the sink's id to the error, in a pipeline with several sinks.
     #[error("sink `{id}`")]
+    #[retry(source.is_transient())]
     Of { id: String, source: Box<Self> },
 }
 
@@ -61,81 +65,60 @@ impl SinkError {
             _ => !self.is_fenced(),
         }
     }
-
-    /// Whether recreating the sink can fix the error without an operator.
-    pub fn is_transient(&self) -> bool {
-        match self {
-            Self::Kafka(error) => error.is_transient(),
-            Self::Delivery(error) => !matches!(
-                error.kind,
-                DeliveryErrorKind::Refused | DeliveryErrorKind::Fatal | DeliveryErrorKind::PartlyWritten
-            ),
-            Self::Of { source, .. } => source.is_transient(),
-            Self::Denied { .. } => true,
-            // The HTTP client's setup failed, for example on a certificate file. An operator must fix that.
-            Self::Http(_) => false,
-            Self::Lines(error) => error.is_transient(),
-            Self::DeadLetterStore(error) => error.is_transient(),
-        }
-    }
 }
 
 /// Why the Kafka sink ended.
-#[derive(Debug, thiserror::Error)]
+#[derive(Debug, thiserror::Error, Failure)]
 pub enum KafkaSinkError {
-    #[error("cannot create the Kafka producer: {reason}. Remedy: check client_conf")]
+    #[error("cannot create the Kafka producer: {reason}")]
+    #[remedy("check client_conf")]
     Client { reason: String },
-    #[error("the Kafka producer failed ({reason}) and is replaced by a new one")]
-    Fatal { reason: String },
+    #[error("the Kafka producer failed ({}) and is replaced by a new one", reason.cause())]
+    #[retry]
+    Fatal { reason: Diagnosis },
     #[error(
-        "the brokers aborted the Kafka transaction of `{transactional_id}` ({reason}): another instance took over, \
-         it took longer than transaction.timeout.ms, or another pipeline has the same name or `transactional_id`"
+        "the brokers aborted the Kafka transaction of `{transactional_id}` ({}): another instance took over, it took \
+         longer than transaction.timeout.ms, or another pipeline has the same name or `transactional_id`",
+        reason.cause()
     )]
-    Fenced { transactional_id: String, reason: String },
+    #[retry]
+    Fenced {
+        transactional_id: String,
+        reason: Diagnosis,
+    },
     #[error(
         "a topic accepts batches of at most {batch_size} bytes: the producer restarts with smaller batches, from the \
          end of the last transaction"
     )]
+    #[retry]
     SmallerBatches { batch_size: u64 },
-    #[error("cannot {action}: {reason}")]
-    Transaction { action: &'static str, reason: String },
+    #[error("cannot {action}: {}", reason.cause())]
+    #[retry]
+    Transaction { action: &'static str, reason: Diagnosis },
     #[error("{records} got no acknowledgement in time, and will be sent again", records = count_of(.count, "records"))]
+    #[retry]
     Unacknowledged { count: usize },
     #[error("the last Kafka transaction was not committed; its records will be sent again")]
+    #[retry]
     Uncommitted,
-    #[error("{text}")]
-    Refused { text: String },
-}
-
-impl KafkaSinkError {
-    pub fn is_transient(&self) -> bool {
-        match self {
-            Self::Fatal { .. }
-            | Self::Fenced { .. }
-            | Self::SmallerBatches { .. }
-            | Self::Transaction { .. }
-            | Self::Unacknowledged { .. }
-            | Self::Uncommitted => true,
-            Self::Client { .. } | Self::Refused { .. } => false,
-        }
-    }
+    #[error("{}", text.cause())]
+    Refused { text: Diagnosis },
 }
 
 /// The sink's file cannot be opened for appending.
-#[derive(Debug, thiserror::Error)]
+#[derive(Debug, thiserror::Error, Failure)]
 #[error("cannot open `{}` to append lines", path.display())]
+#[remedy("{}", remedy_for_open_error(source))]
+#[retry(matches!(source.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded | ErrorKind::Interrupted))]
 pub struct OpenOutputFileError {
     pub path: PathBuf,
     pub source: io::Error,
 }
 
-impl OpenOutputFileError {
-    /// Whether a retry can succeed without an operator. True for a full disk; false for missing permissions or a wrong
-    /// path.
-    pub fn is_transient(&self) -> bool {
-        matches!(
-            self.source.kind(),
-            ErrorKind::StorageFull | ErrorKind::QuotaExceeded | ErrorKind::Interrupted
-        )
+fn remedy_for_open_error(error: &io::Error) -> &'static str {
+    match error.kind() {
+        ErrorKind::WouldBlock => "stop the pipeline first, or use a copy of the file with another `path`",
+        ErrorKind::StorageFull | ErrorKind::QuotaExceeded => "make room on its disk",
+        _ => "correct `path` of the sink, or let tailpost's user write the file",
     }
 }

@@ -12,6 +12,7 @@ use tailpost_core::acks::{Acks, Seq};
 use tailpost_core::delivery::{DeliveryError, DeliveryErrorKind};
 use tailpost_core::record::Record;
 use tailpost_core::record::outgoing::OutgoingRecord;
+use tailpost_core::report::log_failure;
 use tailpost_core::status::{PipelineStatus, RequiredAccess};
 
 use super::{ReturnedRecord, Sink, SinkError};
@@ -165,7 +166,12 @@ impl WriterThread {
                     // Begin again with one record, because a store may never have room for all of them at once.
                     (failed, max) = (true, 1);
                     if self.status.set_sink_problem(Some(error.text.clone())) {
-                        tracing::warn!(error = %error, records = records.len(), "a write of the sink failed and will be retried");
+                        log_failure!(
+                            warn,
+                            error = error,
+                            records = records.len(),
+                            "a write of the sink failed and will be retried"
+                        );
                     }
                     thread::park_timeout(backoff.next_delay());
                 }

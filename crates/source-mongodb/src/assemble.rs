@@ -9,6 +9,7 @@ use tailpost_core::event::{ChangeEvent, Operation};
 use tailpost_core::position::{
     ClusterTime, EventPosition, MongodbEventPosition, MongodbPosition, OplogLandmark, Position,
 };
+use tailpost_core::report::log_failure;
 use tailpost_core::skip::SkipCounts;
 use tailpost_source::TableCoverageReport;
 use tailpost_source::select::ChangeSelector;
@@ -87,7 +88,7 @@ impl StreamAssembler {
                 break;
             }
         }
-        self.decoder.take_warning().inspect(|text| tracing::warn!("{text}"));
+        self.decoder.take_warning().inspect(|text| log_failure!(warn, text));
         self.unreached_start.take_if(|_| !events.is_empty());
         if end.is_none() {
             let (token, time) = reply.end()?;

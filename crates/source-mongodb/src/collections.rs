@@ -8,6 +8,7 @@ use futures_util::stream::FuturesOrdered;
 use mongodb::raw_batch_cursor::RawBatch;
 use tailpost_config::{MongodbSourceConfig, NamePattern};
 use tailpost_core::position::ClusterTime;
+use tailpost_core::report::{Diagnosis, diagnosis};
 use tailpost_core::row::NameCase;
 use tailpost_core::status::OutboxSize;
 use tailpost_source::progress::table_progress::with_progress;
@@ -177,7 +178,7 @@ impl MongodbServer {
     }
 
     /// A warning if the DSN's database has an outbox, while the pipeline reads only those of other databases.
-    pub(crate) async fn check_for_unselected_outbox(&self, config: &MongodbSourceConfig) -> Option<String> {
+    pub(crate) async fn check_for_unselected_outbox(&self, config: &MongodbSourceConfig) -> Option<Diagnosis> {
         let patterns = unselected_outbox_patterns(&config.outbox, config.dsn.database.as_deref(), NameCase::Sensitive);
         if patterns.is_empty() {
             return None;
@@ -302,13 +303,13 @@ pub(crate) fn compare_with_selection(patterns: &[NamePattern], found: &[Collecti
         let text = format!("`{name}` is {kind}, which has no change stream");
         // Nobody inserts into a view, so a pattern that matches one by chance loses nothing.
         if collection.is_view && patterns.iter().all(|pattern| pattern.as_str() != name) {
-            result.warnings.push(format!(
-                "{text}. Remedy: if it shows events, select the collection that stores them"
-            ));
+            result
+                .warnings
+                .push(diagnosis!("{text}").with_remedy("if it shows events, select the collection that stores them"));
         } else {
-            result.faults.push(format!(
-                "{text}. Remedy: use an ordinary collection, or leave it out of `outbox.tables`"
-            ));
+            result.faults.push(
+                diagnosis!("{text}").with_remedy("use an ordinary collection, or leave it out of `outbox.tables`"),
+            );
         }
     }
     for pattern in patterns {
@@ -316,9 +317,8 @@ pub(crate) fn compare_with_selection(patterns: &[NamePattern], found: &[Collecti
             .iter()
             .any(|collection| pattern.matches(&collection.database, &collection.name))
         {
-            let text = format!(
-                "no collection matches `{pattern}`. Remedy: correct `outbox.tables`, in which the first dot ends the database's \
-                 name, or create the collection"
+            let text = diagnosis!("no collection matches `{pattern}`").with_remedy(
+                "correct `outbox.tables`, in which the first dot ends the database's name, or create the collection",
             );
             result.unmatched.push((pattern.clone(), text));
         }

@@ -4,6 +4,7 @@ use async_trait::async_trait;
 use bson::{RawDocumentBuf, doc};
 use tailpost_config::dsn::LegacyUuids;
 use tailpost_config::{DocumentFormat, MongodbDsn, NamePattern, SourceConfig};
+use tailpost_core::report::diagnosis;
 use tailpost_core::row::{DeclaredType, SqlScalar};
 use tailpost_source::contract::DatabaseDiscovery;
 use tailpost_source::discovery::{
@@ -202,7 +203,7 @@ impl DatabaseDiscovery for MongodbDiscovery {
             .open_stream(&config.outbox, topology.end, Vec::new(), false)
             .await?;
         if let OutboxPlan::New(_) = outbox {
-            setup.other_steps.push(format!(
+            setup.other_steps.push(diagnosis!(
                 "run db.createCollection(\"{NEW_OUTBOX}\"). In each transaction, insert a document with the fields aggregate_type, \
                  aggregate_id, event_type and payload. docs/connect/mongodb.md shows how the collection stays small."
             ));
@@ -220,7 +221,7 @@ impl DatabaseDiscovery for MongodbDiscovery {
                 .iter()
                 .filter_map(|user| user.as_document())
             {
-                setup.other_steps.push(format!(
+                setup.other_steps.push(diagnosis!(
                     "for the alert on the oplog, run db.getSiblingDB({:?}).grantRolesToUser({:?}, [{{role: \"clusterMonitor\", \
                      db: \"admin\"}}])",
                     user.get_str("db").map_err(MongodbError::from)?,

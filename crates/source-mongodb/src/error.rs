@@ -7,7 +7,8 @@ use tailpost_clients::password::PasswordError;
 use tailpost_core::delivery::{DeliveryError, DeliveryErrorKind};
 use tailpost_core::position::ClusterTime;
 use tailpost_core::report::error_text::one_line_excerpt;
-use tailpost_source::error::{DatabaseError, Fault, GapKind, RecoveryAction, Remedies};
+use tailpost_core::report::{Diagnosis, Failure, RecoveryAction, diagnosis};
+use tailpost_source::error::{DatabaseError, Fault, GapKind, Remedies};
 use tailpost_source::ownership::START_OF_OTHER_SERVER;
 use tailpost_source::table_coverage::renamed_outboxes::RowInRenamedOutbox;
 
@@ -30,23 +31,26 @@ const PASSING: [i32; 31] = [
 /// The server forgets the command at its restart.
 pub(crate) const KEEP_OPLOG: &str = "set storage.oplogMinRetentionHours to 72 in each member's configuration file, or \"Minimum \
     Oplog Window\" on Atlas. Until the next restart, db.adminCommand({replSetResizeOplog: 1, minRetentionHours: 72}) does the same";
-pub(crate) const NO_PRIMARY: &str = "no primary answers";
 pub(crate) const READ: &str = "read the outbox's documents";
 
-#[derive(Debug, thiserror::Error)]
+#[derive(Debug, thiserror::Error, Failure)]
+#[recovery(self.fault().action)]
 pub enum MongodbError {
-    #[error("the DSN cannot be used: {0}. Remedy: correct `dsn`")]
+    #[error("the DSN cannot be used: {0}")]
+    #[remedy("correct `dsn`")]
     Dsn(String),
     #[error(transparent)]
     Password(#[from] PasswordError),
-    #[error(
-        "the server refuses the login ({answer}). Remedy: correct the user and the password. If the user is not in the DSN's \
-         database, add `authSource=admin` to the DSN"
+    #[error("the server refuses the login ({answer})")]
+    #[remedy(
+        "correct the user and the password. If the user is not in the DSN's database, add `authSource=admin` to the \
+         DSN"
     )]
     Login { answer: String, may_renew: bool },
-    #[error(
-        "the DSN's user may not {action}. Remedy: give it the role `read` on the outbox's database, or `readAnyDatabase` \
-         if `outbox.tables` can match several databases"
+    #[error("the DSN's user may not {action}")]
+    #[remedy(
+        "give it the role `read` on the outbox's database, or `readAnyDatabase` if `outbox.tables` can match several \
+         databases"
     )]
     Denied { action: &'static str },
     #[error("cannot {action}: {answer} (error {code})")]
@@ -55,20 +59,24 @@ pub enum MongodbError {
         code: i32,
         answer: String,
     },
-    #[error("cannot {action}: {answer} (error {code}). Remedy: {}", remedy_for_refusal(action))]
+    #[error("cannot {action}: {answer} (error {code})")]
+    #[remedy("{}", remedy_for_refusal(action))]
     Refused {
         action: &'static str,
         code: i32,
         answer: String,
     },
-    #[error("cannot {action}: {reason}")]
-    Unavailable { action: &'static str, reason: String },
+    #[error("cannot {action}: {}", reason.cause())]
+    Unavailable {
+        action: &'static str,
+        reason: Diagnosis,
+        /// The addresses at which the driver has looked for a primary; empty for any other failure.
+        tried: Vec<String>,
+    },
     #[error("the server's answer is not valid: expected {0}")]
     Answer(&'static str),
-    #[error(
-        "the server is no member of a replica set, so it has no change stream. Remedy: start it with --replSet rs0, and run \
-         rs.initiate(). One member is enough"
-    )]
+    #[error("the server is no member of a replica set, so it has no change stream")]
+    #[remedy("start it with --replSet rs0, and run rs.initiate(). One member is enough")]
     NoReplicaSet,
     #[error("the change stream has ended, because its database was dropped or the server closed it")]
     StreamEnded,
@@ -80,34 +88,29 @@ pub enum MongodbError {
     Lock(#[source] DeliveryError),
     #[error("another instance of this pipeline has the lock in the checkpoint's store")]
     LockTaken,
-    #[error(
-        "the oplog no longer has cluster time {0}, so the events after the checkpoint may be gone. Remedy: {remedies}",
-        remedies = self.remedies()
-    )]
+    #[error("the oplog no longer has cluster time {0}, so the events after the checkpoint may be gone")]
+    #[remedy("{remedies}", remedies = self.remedies())]
     RolledOver(ClusterTime),
-    #[error(
-        "the server is another replica set than the checkpoint's, or was restored: {sign}. Remedy: {}",
-        self.remedies()
-    )]
+    #[error("the server is another replica set than the checkpoint's, or was restored: {sign}")]
+    #[remedy("{}", self.remedies())]
     OtherHistory { sign: &'static str },
-    #[error(
-        "another collection was renamed to the outbox `{0}`, and its documents are no events of the change stream. \
-         Remedy: {remedies}",
-        remedies = self.remedies()
-    )]
+    #[error("another collection was renamed to the outbox `{0}`, and its documents are no events of the change stream")]
+    #[remedy("{remedies}", remedies = self.remedies())]
     Replaced(String),
     #[error(transparent)]
     RenamedOutbox(#[from] RowInRenamedOutbox),
-    #[error("cluster time {time} is {place} the oplog. Remedy: {remedy}. If {START_OF_OTHER_SERVER}")]
+    #[error("cluster time {time} is {place} the oplog")]
+    #[remedy("{remedy}. If {START_OF_OTHER_SERVER}")]
     OutsideOplog {
         time: ClusterTime,
         place: &'static str,
         remedy: String,
     },
-    #[error(
-        "the server cannot send an event at or after cluster time {0}, because it has more than 16 MiB. Remedy: look up its \
-         `ts` in local.oplog.rs, and run `tailpost position set --accept-gap --cluster-time` with the next counter. That skips \
-         the other events up to that time too, so then find them with `tailpost verify --from rows`"
+    #[error("the server cannot send an event at or after cluster time {0}, because it has more than 16 MiB")]
+    #[remedy(
+        "look up its `ts` in local.oplog.rs, and run `tailpost position set --accept-gap --cluster-time` with the \
+         next counter. That skips the other events up to that time too, so then find them with `tailpost verify \
+         --from rows`"
     )]
     TooLarge(ClusterTime),
     #[error("`where` of `start.backfill` is no filter of MongoDB: {0}")]
@@ -149,10 +152,12 @@ impl MongodbError {
             ErrorKind::ServerSelection { message, .. } => Self::Unavailable {
                 action,
                 reason: summarize_failed_selection(&message),
+                tried: Vec::from_iter(servers_in(&message).map(|(address, _)| address.to_owned())),
             },
             other => Self::Unavailable {
                 action,
-                reason: short(&other.to_string()),
+                reason: short(&other.to_string()).into(),
+                tried: Vec::new(),
             },
         }
     }
@@ -225,22 +230,26 @@ fn remedy_for_refusal(action: &str) -> &'static str {
     }
 }
 
-/// The driver describes every server at length, and with times that change at each attempt.
-fn summarize_failed_selection(message: &str) -> String {
-    let servers = message.split("{ Address: ").skip(1).map(|server| {
+/// The address and the state of each server in the driver's message.
+fn servers_in(message: &str) -> impl Iterator<Item = (&str, &str)> {
+    message.split("{ Address: ").skip(1).map(|server| {
         let piece = |start: &str, end: &str| server.split_once(start)?.1.split(end).next();
         let state = piece("Error: Kind: ", ", labels:").or_else(|| piece("Type: ", ","));
-        format!(
-            "{} ({})",
+        (
             piece("", ",").unwrap_or_default(),
-            state.unwrap_or_default().trim_end_matches([' ', '}', ']'])
+            state.unwrap_or_default().trim_end_matches([' ', '}', ']']),
         )
-    });
+    })
+}
+
+/// The driver describes every server at length, and with times that change at each attempt.
+fn summarize_failed_selection(message: &str) -> Diagnosis {
+    let servers = servers_in(message).map(|(address, state)| format!("{address} ({state})"));
     match Vec::from_iter(servers).join(", ") {
         none if none.is_empty() => {
-            "the DSN leads to no member of its replica set. Remedy: correct `replicaSet`".to_owned()
+            diagnosis!("the DSN leads to no member of its replica set").with_remedy("correct `replicaSet`")
         }
-        servers => format!("{NO_PRIMARY}: {servers}"),
+        servers => diagnosis!("no primary answers: {servers}"),
     }
 }
 

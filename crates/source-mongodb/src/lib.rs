@@ -36,6 +36,7 @@ use start::{OplogStart, ServerFacts, StartPlan};
 use stream::OplogConnection;
 use tailpost_config::{MongodbSourceConfig, MongodbStart};
 use tailpost_core::position::{LogPosition, Position};
+use tailpost_core::report::{Failure, log_failure};
 use tailpost_core::row::NameCase;
 use tailpost_source::contract::StreamRequest;
 use tailpost_source::ownership::EarlierRuns;
@@ -121,7 +122,7 @@ async fn connect_and_lock(
         if log.may_have_stale_checkpoint() {
             return Err(SourceError::TakenOver(Box::new(MongodbError::LockTaken.into())));
         }
-        log.source_status.enter_stand_by(MongodbError::LockTaken.to_string());
+        log.source_status.enter_stand_by(MongodbError::LockTaken.diagnosis());
         state = tokio::select! {
             biased; // the note comes before a take-over
             never = Box::pin(note_when_holder_has_begun(config, identity)) => match never {},
@@ -222,9 +223,13 @@ async fn open_and_read_stream(
         .extend(server.check_for_unselected_outbox(config).await);
     report.report_coverage_changes(&status, coverage);
     let is_diverted = log.begin_stream_or_divert_to_backfill(&Position::Mongodb(Box::new(position.clone())), recovery);
-    tracing::info!(server = config.dsn.servers, %position, "streaming");
+    tracing::info!(server = config.dsn.servers, %position, "{}", identity.stream_start_message(&status));
     if let Some(gap) = gap.filter(|_| !recovery.is_refill()) {
-        tracing::warn!(gap, %position, "a gap was accepted by the operator; events before this position may be missing");
+        tracing::warn!(
+            gap = gap.cause(),
+            %position,
+            "a gap was accepted by the operator; events before this position may be missing"
+        );
         status.record_accepted_gap();
     }
     status.record_stream_start();

@@ -1,16 +1,5 @@
 //! The facts about MongoDB for `tailpost check` and `tailpost remove`.
 
-use bson::doc;
-use tailpost_backfill::check_halt;
-use tailpost_config::syntax::quantity::format_duration;
-use tailpost_config::{MongodbSourceConfig, MongodbStart};
-use tailpost_core::position::{LogPosition, Position};
-use tailpost_core::report::error_text::error_chain;
-use tailpost_core::report::finding::Finding;
-use tailpost_source::contract::{DatabaseLeftovers, OwnershipEvidence};
-use tailpost_source::{PipelineIdentity, PositionOrTraces, RecoveryOverride, SourceError};
-use tailpost_stores::checkpoints::lock::CheckpointLock;
-
 use super::collections::compare_with_selection;
 use super::error::KEEP_OPLOG;
 use super::oplog::{HiddenOplog, OplogExtent};
@@ -18,6 +7,16 @@ use super::server::MongodbServer;
 use super::start::{OplogStart, ServerFacts};
 use super::{DocumentDecoder, MongodbError, reject_foreign_checkpoint};
 use crate::MongodbSource;
+use bson::doc;
+use tailpost_backfill::check_halt;
+use tailpost_config::syntax::quantity::format_duration;
+use tailpost_config::{MongodbSourceConfig, MongodbStart};
+use tailpost_core::position::{LogPosition, Position};
+use tailpost_core::report::finding::Finding;
+use tailpost_core::report::{Diagnosis, Failure, diagnosis};
+use tailpost_source::contract::{DatabaseLeftovers, OwnershipEvidence};
+use tailpost_source::{PipelineIdentity, PositionOrTraces, RecoveryOverride, SourceError};
+use tailpost_stores::checkpoints::lock::CheckpointLock;
 
 const OPLOG: &str = "oplog";
 
@@ -29,7 +28,7 @@ pub(crate) async fn check_mongodb_setup(
 ) -> Vec<Finding> {
     let mut findings = Vec::new();
     if let Err(error) = Box::pin(run_checks(config, identity, beginning, &mut findings)).await {
-        findings.push(Finding::bad(&config.dsn.servers, error_chain(&error)));
+        findings.push(Finding::bad(&config.dsn.servers, error.diagnosis()));
     }
     findings
 }
@@ -62,18 +61,18 @@ async fn run_checks(
         Ok(oplog) => check_oplog_window(oplog),
         Err(HiddenOplog::BehindRouter) => Finding::warning(
             OPLOG,
-            "a router does not show the shards' oplogs, so no alert warns before they drop unsent events. Remedy: watch their \
-             windows with your own monitoring",
+            diagnosis!("a router does not show the shards' oplogs, so no alert warns before they drop unsent events")
+                .with_remedy("watch their windows with your own monitoring"),
         ),
         Err(HiddenOplog::NotOffered) => Finding::warning(
             OPLOG,
-            "the server does not show its size, so no alert warns before it drops unsent events. Remedy: watch the oplog's \
-             window with your provider's monitoring",
+            diagnosis!("the server does not show its size, so no alert warns before it drops unsent events")
+                .with_remedy("watch the oplog's window with your provider's monitoring"),
         ),
         Err(HiddenOplog::Denied) => Finding::warning(
             OPLOG,
-            "the DSN's user cannot see its size, so no alert warns before it drops unsent events. Remedy: give the user the \
-             role `clusterMonitor`",
+            diagnosis!("the DSN's user cannot see its size, so no alert warns before it drops unsent events")
+                .with_remedy("give the user the role `clusterMonitor`"),
         ),
     });
     let mut coverage = compare_with_selection(&config.outbox, &facts.collections);
@@ -95,7 +94,7 @@ async fn run_checks(
                 .try_next_events(&config.outbox, plan.position.resume_time())
                 .await
             {
-                findings.push(Finding::bad("start", error_chain(&error)));
+                findings.push(Finding::bad("start", error.diagnosis()));
             }
             findings.extend(
                 plan.describe_missing_checkpoint(config.start)
@@ -121,9 +120,18 @@ async fn check_values(
     beginning: Option<&PositionOrTraces>,
 ) -> Result<Vec<Finding>, MongodbError> {
     const MAX_SAMPLED: usize = 20;
-    const EARLIER_VALUES: &str = "an earlier version of tailpost has run this pipeline. It wrote whole doubles, legacy UUIDs, very \
-        late dates and nested documents in another way, so a key or an id with such a value changes. Remedy: if the outbox has such \
-        keys or ids, stop the earlier version, and let the consumers catch up before this one starts";
+
+    fn earlier_values() -> Diagnosis {
+        diagnosis!(
+            "an earlier version of tailpost has run this pipeline. It wrote whole doubles, legacy UUIDs, very late \
+             dates and nested documents in another way, so a key or an id with such a value changes"
+        )
+        .with_remedy(
+            "if the outbox has such keys or ids, stop the earlier version, and let the consumers catch up before this \
+             one starts",
+        )
+    }
+
     let mut decoder = DocumentDecoder::new(config);
     let outboxes = facts.collections.iter().filter(|collection| collection.uuid.is_some());
     for collection in outboxes.take(MAX_SAMPLED) {
@@ -138,7 +146,7 @@ async fn check_values(
     let saved = beginning.and_then(|beginning| beginning.from.as_ref());
     let is_earlier =
         matches!(saved.map(Position::log_position), Some(LogPosition::Mongodb(saved)) if saved.server.value_rules == 0);
-    let warnings = [decoder.take_warning(), is_earlier.then_some(EARLIER_VALUES)];
+    let warnings = [decoder.take_warning(), is_earlier.then_some(earlier_values())];
     Ok(Vec::from_iter(
         warnings
             .into_iter()
@@ -160,7 +168,7 @@ fn check_oplog_window(oplog: OplogExtent) -> Finding {
     }
     Finding::warning(
         OPLOG,
-        format!("{text}. A longer outage of tailpost loses events. Remedy: {KEEP_OPLOG}"),
+        diagnosis!("{text}. A longer outage of tailpost loses events").with_remedy(KEEP_OPLOG),
     )
 }
 

@@ -10,6 +10,7 @@ use bson::{RawBsonRef, RawDocument};
 use bytes::Bytes;
 use tailpost_config::{DocumentFormat, MongodbSourceConfig};
 use tailpost_core::event::{Change, ChangeOrigin, Operation, OversizedChange, RowChange, UnreadableReason};
+use tailpost_core::report::{Diagnosis, diagnosis};
 use tailpost_core::row::{CellValue, Column, ColumnKind, DeclaredType, NameCase, Row, SqlScalar, Table};
 use tailpost_json as json;
 
@@ -59,12 +60,17 @@ impl DocumentDecoder {
     }
 
     /// A warning about the documents so far. It comes only once.
-    pub(crate) fn take_warning(&mut self) -> Option<&'static str> {
+    pub(crate) fn take_warning(&mut self) -> Option<Diagnosis> {
         let is_new = self.style.has_met_unknown_uuid && !std::mem::replace(&mut self.has_warned, true);
         is_new.then_some(
-            "the outbox has legacy UUIDs (binary subtype 3), and the DSN does not name the order of their bytes. So keys, ids and \
-             payloads may have other UUIDs than the application has. Remedy: add `uuidRepresentation=javaLegacy` to the DSN, or \
-             `csharpLegacy` or `pythonLegacy`, as the application's driver stores them",
+            diagnosis!(
+                "the outbox has legacy UUIDs (binary subtype 3), and the DSN does not name the order of their bytes. \
+                 So keys, ids and payloads may have other UUIDs than the application has"
+            )
+            .with_remedy(
+                "add `uuidRepresentation=javaLegacy` to the DSN, or `csharpLegacy` or `pythonLegacy`, as the \
+                 application's driver stores them",
+            ),
         )
     }
 
@@ -128,8 +134,10 @@ impl DocumentDecoder {
             return change;
         }
         change.with_unreadable_reason(UnreadableReason {
-            reason: "the document has text that is not UTF-8. Remedy: fix the application that writes it".to_owned(),
+            reason: diagnosis!("the document has text that is not UTF-8")
+                .with_remedy("fix the application that writes it"),
             columns: (!is_damaged).then_some(unreadable),
+            is_layout_mismatch: false,
         })
     }
 

@@ -13,12 +13,12 @@ use secrecy::ExposeSecret;
 use tailpost_clients::password::fetch_mongodb_password;
 use tailpost_config::MongodbDsn;
 use tailpost_core::position::ClusterTime;
+use tailpost_core::report::{Diagnosis, diagnosis};
 use tailpost_source::progress::lost_answer::{RequestState, wait_until_answer_is_lost};
 use tokio::runtime::{Builder, Runtime};
 use tokio::time::{sleep, timeout};
 
 use super::MongodbError;
-use super::error::NO_PRIMARY;
 
 /// How long a connection, an election or a short command may take.
 const SERVER_TIMEOUT: Duration = Duration::from_secs(10);
@@ -78,8 +78,7 @@ impl CursorWatch {
             reply = reply => reply.map_err(|error| MongodbError::from_driver(self.action, error)),
             () = wait_until_answer_is_lost(self.time_limit, || self.look_at_request()) => Err(MongodbError::Unavailable {
                 action: self.action,
-                reason: format!("the server was silent for {} s", self.time_limit.as_secs()),
-            }),
+                reason: diagnosis!("the server was silent for {} s", self.time_limit.as_secs()), tried: Vec::new() }),
         }
     }
 
@@ -158,14 +157,15 @@ fn remove_application_options(url: &str) -> String {
 }
 
 /// `reason` lists the servers that the driver has tried. It drops the `seeds` of the DSN if the replica set does not name them.
-fn add_remedy(reason: String, seeds: &[String]) -> String {
-    if reason.contains("UnknownIssuer") {
-        format!("{reason}. Remedy: name the authority's certificate with `tlsCAFile` in the DSN")
-    } else if reason.starts_with(NO_PRIMARY) && !seeds.iter().any(|seed| reason.contains(&format!("{seed} ("))) {
-        format!(
-            "the DSN's server answers, but its replica set advertises other addresses, at which {reason}. Remedy: make those \
-             addresses reachable. For a single member behind a forwarded port, as in Docker, add `directConnection=true` to the DSN"
-        )
+fn add_remedy(reason: Diagnosis, tried: &[String], seeds: &[String]) -> Diagnosis {
+    if reason.cause().contains("UnknownIssuer") {
+        reason.with_remedy("name the authority's certificate with `tlsCAFile` in the DSN")
+    } else if !tried.is_empty() && !seeds.iter().any(|seed| tried.contains(seed)) {
+        diagnosis!("the DSN's server answers, but its replica set advertises other addresses, at which {reason}")
+            .with_remedy(
+                "make those addresses reachable. For a single member behind a forwarded port, as in Docker, add \
+                 `directConnection=true` to the DSN",
+            )
     } else {
         reason
     }
@@ -206,9 +206,10 @@ impl MongodbServer {
             .run_command("connect to MongoDB", "admin", doc! {"ping": 1})
             .await
         {
-            Err(MongodbError::Unavailable { action, reason }) => Err(MongodbError::Unavailable {
+            Err(MongodbError::Unavailable { action, reason, tried }) => Err(MongodbError::Unavailable {
                 action,
-                reason: add_remedy(reason, &seeds),
+                reason: add_remedy(reason, &tried, &seeds),
+                tried,
             }),
             Err(MongodbError::Login { answer, .. }) => Err(MongodbError::Login {
                 answer,
@@ -230,7 +231,8 @@ impl MongodbServer {
             Ok(answer) => answer.map_err(|error| MongodbError::from_driver(action, error)),
             Err(_) => Err(MongodbError::Unavailable {
                 action,
-                reason: format!("the server did not answer within {} s", SERVER_TIMEOUT.as_secs()),
+                reason: diagnosis!("the server did not answer within {} s", SERVER_TIMEOUT.as_secs()),
+                tried: Vec::new(),
             }),
         }
     }
@@ -291,7 +293,11 @@ impl MongodbServer {
                 .any(|sign| hello.contains_key(sign));
             let reason = "it is still starting, or nobody has run rs.initiate()".to_owned();
             return Err(if has_log {
-                MongodbError::Unavailable { action: ACTION, reason }
+                MongodbError::Unavailable {
+                    action: ACTION,
+                    reason: reason.into(),
+                    tried: Vec::new(),
+                }
             } else {
                 MongodbError::NoReplicaSet
             });

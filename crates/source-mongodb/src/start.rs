@@ -6,7 +6,7 @@ use std::sync::Arc;
 use jiff::Timestamp;
 use tailpost_config::{MongodbSourceConfig, MongodbStart};
 use tailpost_core::position::{ClusterTime, LogPosition, MongodbIdentity, MongodbPosition, Position};
-use tailpost_core::report::diagnosis::Diagnosis;
+use tailpost_core::report::{Diagnosis, Failure};
 use tailpost_source::ownership::{ApprovedStart, EarlierRun, START_OF_OTHER_SERVER, judge_earlier_runs};
 use tailpost_source::{
     PipelineIdentity, PositionOrTraces, RecoveryOverride, SourceError, checkpoint_to_source_position,
@@ -32,7 +32,7 @@ pub(crate) struct StartPlan {
     pub(crate) position: MongodbPosition,
     pub(crate) approved: ApprovedStart,
     /// The gap that the operator's flag or a refill passes.
-    pub(crate) gap: Option<String>,
+    pub(crate) gap: Option<Diagnosis>,
     pub(crate) is_first: bool,
     /// The position of an earlier run that stands in for a lost checkpoint, and the place that had it.
     pub(crate) continued: Option<(Position, String)>,
@@ -156,18 +156,18 @@ impl OplogStart<'_> {
         let is_first = saved.is_none();
         let mut position = match saved {
             saved if recovery.is_refill() => {
-                gap = Some("the refill replaces a part of the oplog".to_owned());
+                gap = Some("the refill replaces a part of the oplog".into());
                 self.find_refill_start(recovery, saved).await?
             }
             Some(saved) if recovery != RecoveryOverride::FromSlot => match self.resume(&saved).await {
                 Err(error) if error.is_gap() && recovery.passes_gap() => {
-                    gap = Some(Diagnosis::from_message(error.to_string()).cause);
+                    gap = Some(error.diagnosis().cause().into());
                     self.pass_gap(saved, &error).await?
                 }
                 resumed => resumed?,
             },
             saved => {
-                gap = gap.or(saved.map(|_| "the checkpoint is set aside because of --from-slot".to_owned()));
+                gap = gap.or(saved.map(|_| "the checkpoint is set aside because of --from-slot".into()));
                 self.resolve_start(self.config.start).await?
             }
         };

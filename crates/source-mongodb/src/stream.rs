@@ -7,6 +7,7 @@ use std::time::Duration;
 use tailpost_config::{MongodbSourceConfig, OnUpdate};
 use tailpost_core::batch::LogBatch;
 use tailpost_core::position::{ClusterTime, LogPosition, MongodbIdentity, Position};
+use tailpost_core::report::{Failure, diagnosis, log_failure};
 use tailpost_core::scope::Scope;
 use tailpost_core::status::{RetainedLog, SourceStatus};
 use tailpost_source::table_coverage::renamed_outboxes::RenamedOutboxes;
@@ -162,20 +163,25 @@ impl OplogConnection<'_> {
     /// Returns the error with which the stream is opened again. Meanwhile the monitor still watches the oplog.
     async fn wait_for_room(&self, unsent: &mut Option<LogBatch>, batches: &mut BatchSender) -> MongodbError {
         let error = MongodbError::Stalled(self.options.stall_timeout.as_secs());
-        tracing::warn!(%error, "database connection closed until there is room in the in-flight window");
-        self.status.set_waiting(error.to_string());
+        log_failure!(
+            warn,
+            error = error,
+            "database connection closed until there is room in the in-flight window"
+        );
+        self.status.set_waiting(error.diagnosis());
         batches.send_batch(unsent).await;
         error
     }
 
     fn report_silence(&self, silence: Duration) {
-        let reason = format!(
-            "the change stream has not moved for {} s. The server shows only the writes that a majority of its members has, \
-             or it is still searching a long oplog. Remedy: look for members that are down or behind, with rs.status()",
+        let reason = diagnosis!(
+            "the change stream has not moved for {} s. The server shows only the writes that a majority of its \
+             members has, or it is still searching a long oplog",
             silence.as_secs()
-        );
+        )
+        .with_remedy("look for members that are down or behind, with rs.status()");
         if self.status.set_stall_reason(Some(reason.clone())) {
-            tracing::warn!("{reason}");
+            log_failure!(warn, reason);
         }
     }
 

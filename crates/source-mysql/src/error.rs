@@ -9,7 +9,8 @@ use tailpost_clients::hosting::DatabaseHosting;
 use tailpost_clients::mysql::MysqlClientError;
 use tailpost_clients::mysql::packet::{MysqlServerError, OR_BY_ROLE};
 use tailpost_core::position::{BinlogCoordinates, MysqlPosition, ServerIdentity};
-use tailpost_source::error::{DatabaseError, Fault, GapKind, REUSED_IDS, RecoveryAction, Remedies};
+use tailpost_core::report::{ACCOUNT, Diagnosis, Failure, RecoveryAction};
+use tailpost_source::error::{DatabaseError, Fault, GapKind, REUSED_IDS, Remedies};
 use tailpost_source::ownership::START_OF_OTHER_SERVER;
 use tailpost_source::table_coverage::renamed_outboxes::RowInRenamedOutbox;
 
@@ -18,13 +19,14 @@ use super::connection::managed;
 
 /// An error of the binlog source. Each message says what was found and what was expected, and gives the remedy if a
 /// person must act.
-#[derive(Debug, thiserror::Error)]
+#[derive(Debug, thiserror::Error, Failure)]
+#[recovery(self.fault().action)]
 pub enum MysqlError {
     #[error(transparent)]
     Client(#[from] MysqlClientError),
     #[error("the server is read-only (read_only or innodb_read_only is on), like a replica that has not been promoted")]
     ReadOnly,
-    #[error("none of the DSN's servers is a writable primary: {}", format_tried_servers(tried))]
+    #[error("none of the DSN's servers is a writable primary: {}", tried.diagnosis().cause())]
     NoServer { tried: Vec<TriedServer> },
     #[error(
         "the server's binlog grows, but only heartbeats arrived for {} s, and no event after {place}: tailpost \
@@ -49,29 +51,34 @@ pub enum MysqlError {
 
     #[error("the database server is {found}, expected MySQL 8.0 or later, or MariaDB 10.6 or later")]
     Version { found: String },
-    #[error(
-        "the DSN's user lacks the privilege to replicate (the server says {code}: {message}). Remedy: GRANT \
-         REPLICATION SLAVE ON *.* to the DSN's user{OR_BY_ROLE}"
-    )]
+    #[error("the DSN's user lacks the privilege to replicate (the server says {code}: {message})")]
+    #[remedy("run GRANT REPLICATION SLAVE ON *.* TO {ACCOUNT}")]
+    #[remedy("{OR_BY_ROLE}")]
     MayNotReplicate { code: u16, message: String },
-    #[error("log_bin is off, so the server writes no binlog. Remedy: {}", managed::remedy_for_disabled_binlog(*hosting))]
+    #[error("log_bin is off, so the server writes no binlog")]
+    #[remedy("{}", managed::remedy_for_disabled_binlog(*hosting))]
     BinlogOff { hosting: DatabaseHosting },
     #[error(
         "binlog_storage_engine is `{found}`, and tailpost cannot read a binlog inside a storage engine; expected a \
-         binlog in plain files. Remedy: {}, or read a replica that has a plain binlog",
+         binlog in plain files"
+    )]
+    #[remedy(
+        "{}, or read a replica that has a plain binlog",
         managed::remedy_for_change_needing_restart(*hosting, "unset binlog_storage_engine")
     )]
     BinlogInEngine { found: String, hosting: DatabaseHosting },
-    #[error(
-        "binlog_format is `{found}`, expected `ROW`. Remedy: {}; the change applies only to new connections of the \
-         application",
+    #[error("binlog_format is `{found}`, expected `ROW`")]
+    #[remedy(
+        "{}; the change applies only to new connections of the application",
         managed::remedy_for_global_variable(*hosting, "binlog_format", "'ROW'")
     )]
     BinlogFormat { found: String, hosting: DatabaseHosting },
     #[error(
         "binlog_row_image is `{found}`, expected `FULL`: the binlog omits columns that an INSERT leaves at their \
-         default, so an outbox event could lack columns. Remedy: {}; the change applies only to new connections of the \
-         application",
+         default, so an outbox event could lack columns"
+    )]
+    #[remedy(
+        "{}; the change applies only to new connections of the application",
         managed::remedy_for_global_variable(*hosting, "binlog_row_image", "'FULL'")
     )]
     RowImage { found: String, hosting: DatabaseHosting },
@@ -90,22 +97,23 @@ pub enum MysqlError {
     #[error(transparent)]
     Ownership(#[from] Box<tailpost_source::OwnershipError>),
     #[error(
-        "the server refuses GET_LOCK ({message}), which tailpost needs so that only one instance of the pipeline \
-         runs. Remedy: {remedy}"
+        "the server refuses GET_LOCK ({message}), which tailpost needs so that only one instance of the pipeline runs"
     )]
+    #[remedy("{remedy}")]
     LockDenied { message: String, remedy: &'static str },
-    #[error("the lock that keeps other instances of the pipeline out was lost: {reason}")]
-    LockLost { reason: String },
+    #[error("the lock that keeps other instances of the pipeline out was lost: {}", reason.cause())]
+    LockLost { reason: Diagnosis },
     #[error(
         "another replica with server_id {server_id} has connected, so the server closed tailpost's connection; \
-         expected a unique server_id for each replica. Remedy: set another `server_id` in spec.source.config"
+         expected a unique server_id for each replica"
     )]
+    #[remedy("set another `server_id` in spec.source.config")]
     DuplicateServerId { server_id: u32 },
     #[error(
         "the server has purged binlog files that tailpost still needs: {detail}. The saved position is {saved}; the \
-         oldest position on the server is {oldest}. Remedy: {}",
-        self.remedies()
+         oldest position on the server is {oldest}"
     )]
+    #[remedy("{}", self.remedies())]
     Purged {
         hosting: DatabaseHosting,
         saved: Box<MysqlPosition>,
@@ -114,58 +122,48 @@ pub enum MysqlError {
     },
     #[error(
         "the position {saved} includes transactions that the server does not have ({missing}): the server lost them, \
-         was restored from a backup, or is a different server. Remedy: {}",
-        self.remedies()
+         was restored from a backup, or is a different server"
     )]
+    #[remedy("{}", self.remedies())]
     Ahead { saved: Box<MysqlPosition>, missing: String },
     #[error(
         "the DSN leads to a different server: found {found}, but the checkpoint refers to binlog files of {saved}, \
-         which this server does not have. Remedy: {}",
-        self.remedies()
+         which this server does not have"
     )]
+    #[remedy("{}", self.remedies())]
     OtherServer {
         found: ServerIdentity,
         saved: ServerIdentity,
     },
-    #[error(
-        "the checkpoint uses {saved}, but the server {found}. Remedy: {}",
-        self.remedies()
-    )]
+    #[error("the checkpoint uses {saved}, but the server {found}")]
+    #[remedy("{}", self.remedies())]
     OtherKind { saved: &'static str, found: &'static str },
-    #[error("the start position is a {given}, but the server {found}. Remedy: if {START_OF_OTHER_SERVER}")]
+    #[error("the start position is a {given}, but the server {found}")]
+    #[remedy("if {START_OF_OTHER_SERVER}")]
     StartKind { given: &'static str, found: &'static str },
-    #[error(
-        "the start position is after the GTIDs {start}, but the server lacks {missing}: {reason}. If \
-         {START_OF_OTHER_SERVER}"
-    )]
+    #[error("the start position is after the GTIDs {start}, but the server lacks {missing}: {}", reason.cause())]
+    #[remedy("if {START_OF_OTHER_SERVER}")]
     StartMissing {
         start: String,
         missing: String,
-        reason: &'static str,
+        reason: Diagnosis,
     },
-    #[error(
-        "the start position {place} is not the start of a binlog event (the server says {code}: {message}). Remedy: \
-         find a valid position with SHOW BINLOG EVENTS or mysqlbinlog. If {START_OF_OTHER_SERVER}"
-    )]
+    #[error("the start position {place} is not the start of a binlog event (the server says {code}: {message})")]
+    #[remedy("find a valid position with SHOW BINLOG EVENTS or mysqlbinlog. If {START_OF_OTHER_SERVER}")]
     StartInside {
         place: BinlogCoordinates,
         code: u16,
         message: String,
     },
-    #[error(
-        "the start position is {place}, which the server does not have; its binlog goes from {oldest} to {newest}. \
-         Remedy: name a position in that range. If {START_OF_OTHER_SERVER}"
-    )]
+    #[error("the start position is {place}, which the server does not have; its binlog goes from {oldest} to {newest}")]
+    #[remedy("name a position in that range. If {START_OF_OTHER_SERVER}")]
     StartPlace {
         place: BinlogCoordinates,
         oldest: BinlogCoordinates,
         newest: BinlogCoordinates,
     },
-    #[error(
-        "the position {place} is beyond 4 GiB in its binlog file, and the replication protocol cannot start there. \
-         Remedy: {}",
-        self.remedies()
-    )]
+    #[error("the position {place} is beyond 4 GiB in its binlog file, and the replication protocol cannot start there")]
+    #[remedy("{}", self.remedies())]
     BeyondProtocol { place: BinlogCoordinates },
 
     #[error("cannot decode the binlog at {place}")]
@@ -195,9 +193,9 @@ pub enum MysqlError {
     },
     #[error(
         "`{verb}` on table `{table}` was written to the binlog as a statement, at {place}, so tailpost cannot read \
-         its rows. A session or the server has binlog_format = STATEMENT or MIXED. Remedy: {}",
-        self.remedies()
+         its rows. A session or the server has binlog_format = STATEMENT or MIXED"
     )]
+    #[remedy("{}", self.remedies())]
     StatementForm {
         verb: String,
         table: String,
@@ -206,9 +204,9 @@ pub enum MysqlError {
     },
     #[error(
         "a row of `{table}` at {place} came without its column `{column}`: a connection of the application, or the \
-         server, has a binlog_row_image other than FULL. Remedy: {}",
-        self.remedies()
+         server, has a binlog_row_image other than FULL"
     )]
+    #[remedy("{}", self.remedies())]
     RowIncomplete {
         table: String,
         column: String,
@@ -217,9 +215,9 @@ pub enum MysqlError {
     #[error(
         "an update of `{table}` in transaction {transaction}, at {place}, changed a part of the JSON document \
          `{column}`, and the binlog has only that part: a connection of the application, or the server, has \
-         PARTIAL_JSON in binlog_row_value_options. Remedy: {}",
-        self.remedies()
+         PARTIAL_JSON in binlog_row_value_options"
     )]
+    #[remedy("{}", self.remedies())]
     PartialUpdate {
         table: String,
         column: String,
@@ -229,9 +227,9 @@ pub enum MysqlError {
     #[error(
         "key column `{column}` of `{table}` at {place} is not in the database any more as it was when the row was \
          written, or the DSN's user may not see the column. The binlog does not say whether its {bytes} bytes are a \
-         UUID, INET4, INET6 or BINARY value, so the format of the record's key could change. Remedy: {}",
-        self.remedies()
+         UUID, INET4, INET6 or BINARY value, so the format of the record's key could change"
     )]
+    #[remedy("{}", self.remedies())]
     KeyForm {
         table: String,
         column: String,
@@ -240,10 +238,12 @@ pub enum MysqlError {
     },
     #[error(
         "key column `{column}` of `{table}` at {place} is `{now}` in the database, but was `{before}` when it was \
-         last read, so the format of the record's key would change. Remedy: if rows from before the type change may \
-         still be unread, restore the column's old type until tailpost has read up to that change. After that, or if \
-         you want the new format from this position on, start again: tailpost then uses the type that the column has \
-         in the database"
+         last read, so the format of the record's key would change"
+    )]
+    #[remedy(
+        "if rows from before the type change may still be unread, restore the column's old type until tailpost has \
+         read up to that change. After that, or if you want the new format from this position on, start again: \
+         tailpost then uses the type that the column has in the database"
     )]
     KeyRetyped {
         table: String,
@@ -252,64 +252,67 @@ pub enum MysqlError {
         now: String,
         place: BinlogCoordinates,
     },
-    #[error(
-        "the binlog has no column names for `{table}`, and the DSN's user may not see the table's columns. Remedy: \
-         GRANT SELECT ON {table} to the DSN's user{OR_BY_ROLE}"
-    )]
+    #[error("the binlog has no column names for `{table}`, and the DSN's user may not see the table's columns")]
+    #[remedy("run GRANT SELECT ON {table} TO {ACCOUNT}")]
+    #[remedy("{OR_BY_ROLE}")]
     ColumnsHidden { table: String },
     #[error(
         "the binlog has no column names, and tailpost would have to follow more than {limit} DDL statements to find \
-         them. Remedy: start at a later binlog position, and set binlog_row_metadata = FULL"
+         them"
     )]
+    #[remedy("start at a later binlog position, and set binlog_row_metadata = FULL")]
     TooMuchDdl { limit: usize },
     #[error(
-        "the server's binlog is not the one that the position {saved} was saved in: {evidence}. The binlog was \
-         reset, or the server was rebuilt, restored or replaced, so the events after that position in the old binlog \
-         are missing. Remedy: {}",
-        self.remedies()
+        "the server's binlog is not the one that the position {saved} was saved in: {evidence}. The binlog was reset, \
+         or the server was rebuilt, restored or replaced, so the events after that position in the old binlog are \
+         missing"
     )]
+    #[remedy("{}", self.remedies())]
     OtherLog {
         saved: Box<MysqlPosition>,
         evidence: String,
     },
     #[error(
-        "the server is node `{node}` of a Galera cluster, whose nodes share neither binlog positions nor locks, so tailpost cannot move between them. Remedy: set `galera_node: {node}` in spec.source.config to read this one node only"
+        "the server is node `{node}` of a Galera cluster, whose nodes share neither binlog positions nor locks, so \
+         tailpost cannot move between them"
     )]
+    #[remedy("set `galera_node: {node}` in spec.source.config to read this one node only")]
     Galera { node: String },
     #[error(
         "the server is {found}, expected the Galera node `{expected}` (galera_node): waiting until the DSN leads to \
-         that node. Remedy: if `galera_node` was written for another cluster, change or remove it"
+         that node"
     )]
+    #[remedy("if `galera_node` was written for another cluster, change or remove it")]
     OtherNode { found: String, expected: String },
     #[error(
         "transaction {transaction} rolled back rows at {place}, but {events} of its events are published already, \
-         because the transaction is too large to buffer. Remedy: {}",
-        self.remedies()
+         because the transaction is too large to buffer"
     )]
+    #[remedy("{}", self.remedies())]
     RolledBack {
         transaction: String,
         place: BinlogCoordinates,
         events: u64,
     },
     #[error(
-        "XA transaction {xid} and the other prepared XA transactions together hold more than {limit} bytes of \
-         events, which is the most that tailpost buffers. Remedy: {}",
-        self.remedies()
+        "XA transaction {xid} and the other prepared XA transactions together hold more than {limit} bytes of events, \
+         which is the most that tailpost buffers"
     )]
+    #[remedy("{}", self.remedies())]
     XaTooLarge { xid: String, limit: usize },
     #[error(transparent)]
     RenamedOutbox(#[from] RowInRenamedOutbox),
     #[error(
         "the server wrote an incident event into its binlog at {place}: `{message}`; changes may be missing from the \
-         binlog. Remedy: {}",
-        self.remedies()
+         binlog"
     )]
+    #[remedy("{}", self.remedies())]
     Incident { place: BinlogCoordinates, message: String },
     #[error(
-        "transaction {transaction} has rows at {place} that the server split into fragments (PARTIAL_ROW_DATA), \
-         which tailpost cannot read. Remedy: {}",
-        self.remedies()
+        "transaction {transaction} has rows at {place} that the server split into fragments (PARTIAL_ROW_DATA), which \
+         tailpost cannot read"
     )]
+    #[remedy("{}", self.remedies())]
     Fragments {
         place: BinlogCoordinates,
         transaction: String,
@@ -327,10 +330,6 @@ impl MysqlError {
             Self::Client(MysqlClientError::Server { source, .. }) => Some(source.code),
             _ => None,
         }
-    }
-
-    pub(crate) fn recovery_action(&self) -> RecoveryAction {
-        self.fault().action
     }
 }
 
@@ -504,9 +503,4 @@ impl DatabaseError for MysqlError {
             _ => remedies,
         }
     }
-}
-
-fn format_tried_servers(tried: &[TriedServer]) -> String {
-    let texts: Vec<String> = tried.iter().map(TriedServer::to_string).collect();
-    texts.join("; ")
 }

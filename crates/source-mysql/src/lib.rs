@@ -84,6 +84,7 @@ impl BinlogReader {
             self.accepted.0.get_or_init(|| log_end.clone());
         }
         let options = BinlogStreamOptions {
+            start_message: self.identity.stream_start_message(&log.source_status),
             config: Arc::clone(&self.config),
             flavor: facts.flavor,
             hosting: facts.variables.hosting(),

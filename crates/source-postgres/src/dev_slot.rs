@@ -343,7 +343,7 @@ pub(crate) async fn wait_until_delivered(
     mut delivered: watch::Receiver<Option<Position>>,
     status: &SourceStatus,
 ) {
-    status.set_waiting("--dev has dropped its slot, and opens another when the target accepts events".to_owned());
+    status.set_waiting("--dev has dropped its slot, and opens another when the target accepts events".into());
     let has_arrived = |at: &Option<Position>| at.as_ref().is_some_and(|at| at.is_at_same_place(sent));
     // The channel closes when the session ends.
     let _ = delivered.wait_for(has_arrived).await;

@@ -8,8 +8,9 @@ use tailpost_clients::hosting::DatabaseHosting;
 use tailpost_clients::postgres::{PostgresClientError, PostgresServerError};
 use tailpost_clients::tls::{TlsSetupError, is_tls_protocol_error};
 use tailpost_core::position::{Lsn, PostgresPosition};
+use tailpost_core::report::{Failure, RecoveryAction};
 use tailpost_source::OwnershipError;
-use tailpost_source::error::{DatabaseError, Fault, GapKind, REUSED_IDS, RecoveryAction, Remedies};
+use tailpost_source::error::{DatabaseError, Fault, GapKind, REUSED_IDS, Remedies};
 use tailpost_source::table_coverage::renamed_outboxes::RowInRenamedOutbox;
 
 use super::connection::managed;
@@ -19,19 +20,19 @@ use super::pgoutput::tuple::TupleError;
 use super::pgoutput::wire::WireError;
 
 /// An error of the PostgreSQL source.
-#[derive(Debug, thiserror::Error)]
+#[derive(Debug, thiserror::Error, Failure)]
+#[recovery(self.fault().action)]
 pub enum PostgresError {
     #[error(transparent)]
     Client(#[from] PostgresClientError),
-    #[error(
-        "slot `{slot}` does not exist or is invalid, so its log cannot be read. Remedy: run `tailpost check`. Once the \
-         pipeline runs again, `--from rows` reads the rows of a gap"
-    )]
+    #[error("slot `{slot}` does not exist or is invalid, so its log cannot be read")]
+    #[remedy("run `tailpost check`. Once the pipeline runs again, `--from rows` reads the rows of a gap")]
     NothingKept { slot: String },
     #[error(
         "the pooler at {address} shares sessions between clients, so tailpost cannot add a new table to the \
-         publication. Remedy: set pool_mode = session for this user, or point the DSN at the server itself"
+         publication"
     )]
+    #[remedy("set pool_mode = session for this user, or point the DSN at the server itself")]
     SharedSession { address: String },
     #[error("cannot {action}")]
     Control {
@@ -44,9 +45,10 @@ pub enum PostgresError {
     Silent { silence: Duration },
     #[error(
         "the server sent no changes for {} s, although its log has advanced to {log_end} and tailpost has only \
-         received up to {received}; the cause is unknown. Remedy: check the server's walsender process {pid}",
+         received up to {received}; the cause is unknown",
         stalled.as_secs()
     )]
+    #[remedy("check the server's walsender process {pid}")]
     NoProgress {
         stalled: Duration,
         log_end: Lsn,
@@ -58,38 +60,42 @@ pub enum PostgresError {
     Stalled { stalled: Duration },
     #[error(
         "slot `{slot}` is about to be lost (wal_status `{status}`) because the sink accepts no events, so tailpost \
-         closed the replication connection. Remedy: fix the sink, or raise max_slot_wal_keep_size"
+         closed the replication connection"
     )]
+    #[remedy("fix the sink, or raise max_slot_wal_keep_size")]
     SlotEndangered { slot: String, status: String },
     #[error("PostgreSQL {found} is too old: tailpost needs version 14 or later")]
     Version { found: String },
-    #[error("wal_level is `{found}`, expected `logical`. Remedy: {}", managed::logical_decoding_remedy(*hosting))]
+    #[error("wal_level is `{found}`, expected `logical`")]
+    #[remedy("{}", managed::logical_decoding_remedy(*hosting))]
     WalLevel { found: String, hosting: DatabaseHosting },
     #[error("no server in the DSN matches target_session_attrs: found {found}, but the DSN asks for {expected}")]
     SessionAttributes { found: String, expected: &'static str },
     #[error(
         "publication `{publication}` does not exist, and the pipeline file does not let tailpost create it (create: \
-         false). Remedy: {remedy}"
+         false)"
     )]
+    #[remedy("{remedy}")]
     PublicationMissing { publication: String, remedy: String },
-    #[error(
-        "publication `{publication}` does not exist, although this pipeline has run before: events may be missing. \
-         Remedy: if `publication` was changed in the file, change it back. If it was dropped, run {remedy}, note the \
-         answer of SELECT pg_current_wal_lsn(), and start again. The pipeline then publishes the events up to the \
-         drop, and halts if it cannot read the log after it"
+    #[error("publication `{publication}` does not exist, although this pipeline has run before: events may be missing")]
+    #[remedy(
+        "if `publication` was changed in the file, change it back. If it was dropped, run {remedy}, note the answer \
+         of SELECT pg_current_wal_lsn(), and start again. The pipeline then publishes the events up to the drop, and \
+         halts if it cannot read the log after it"
     )]
     PublicationLost { publication: String, remedy: String },
     #[error(
         "publication `{publication}` did not exist yet at the position where slot `{slot}` must continue ({detail}): \
-         a publication must be created before its slot. Remedy: {}",
-        self.remedies()
+         a publication must be created before its slot"
     )]
+    #[remedy("{}", self.remedies())]
     PublicationTooYoung {
         publication: String,
         slot: String,
         detail: String,
     },
-    #[error("publication `{publication}` does not publish {tables}, which the pipeline lists. Remedy: {remedy}")]
+    #[error("publication `{publication}` does not publish {tables}, which the pipeline lists")]
+    #[remedy("{remedy}")]
     PublicationLacksTables {
         publication: String,
         tables: String,
@@ -97,8 +103,11 @@ pub enum PostgresError {
     },
     #[error(
         "no table matches `{pattern}`, which the pipeline lists{hint}. Rows written to such a table before it is in \
-         publication `{publication}` are lost. Remedy: if it was renamed, add its new name to the list. Otherwise \
-         create it and start again, or remove the pattern from the list"
+         publication `{publication}` are lost"
+    )]
+    #[remedy(
+        "if it was renamed, add its new name to the list. Otherwise create it and start again, or remove the pattern \
+         from the list"
     )]
     ListedTableMissing {
         pattern: String,
@@ -108,35 +117,38 @@ pub enum PostgresError {
     #[error(transparent)]
     RenamedOutbox(#[from] RowInRenamedOutbox),
     #[error(
-        "{table}, which the pipeline lists, is {what}, so its rows are never in the log. Expected an ordinary table. \
-         Remedy: {remedy}"
+        "{table}, which the pipeline lists, is {what}, so its rows are never in the log. Expected an ordinary table"
     )]
+    #[remedy("{remedy}")]
     NotLogged {
         table: String,
         what: String,
         remedy: String,
     },
-    #[error("the role {what}, so it cannot create publication `{publication}`. Remedy: {remedy}")]
+    #[error("the role {what}, so it cannot create publication `{publication}`")]
+    #[remedy("{remedy}")]
     MayNotPublish {
         publication: String,
         what: String,
         remedy: String,
     },
-    #[error("the role {what}, so it cannot create a publication for --dev. Remedy: {USE_ADMINISTRATOR}")]
+    #[error("the role {what}, so it cannot create a publication for --dev")]
+    #[remedy("{USE_ADMINISTRATOR}")]
     DevMayNotPublish { what: String },
     #[error(
         "the table is too large to copy its existing rows into the log: it has {bytes} bytes, and the limit is \
          {limit} bytes"
     )]
     TooLargeToCopy { bytes: u64, limit: u64 },
-    #[error("publication `{publication}` does not publish INSERTs, which the pipeline's tables need. Remedy: {remedy}")]
+    #[error("publication `{publication}` does not publish INSERTs, which the pipeline's tables need")]
+    #[remedy("{remedy}")]
     PublicationLacksInserts { publication: String, remedy: String },
     #[error(
         "publication `{publication}` would publish UPDATE or DELETE of {tables}, which has no replica identity, so \
-         the application's own statements would fail. A DEFERRABLE key does not count as a replica identity, nor \
-         does a key with a generated column before PostgreSQL 18. Each partition or child table needs its own. \
-         Remedy: add a primary key{alternative}, or run {statements}"
+         the application's own statements would fail. A DEFERRABLE key does not count as a replica identity, nor does \
+         a key with a generated column before PostgreSQL 18. Each partition or child table needs its own"
     )]
+    #[remedy("add a primary key{alternative}, or run {statements}")]
     NoReplicaIdentity {
         publication: String,
         tables: String,
@@ -146,16 +158,18 @@ pub enum PostgresError {
     },
     #[error(
         "replication slot `{slot}` does not exist, and the pipeline file does not let tailpost create it (create: \
-         false). Remedy: SELECT pg_create_logical_replication_slot('{slot}', 'pgoutput')"
+         false)"
     )]
+    #[remedy("run SELECT pg_create_logical_replication_slot('{slot}', 'pgoutput')")]
     SlotMissing { slot: String },
     #[error(
         "replication slot `{slot}` is gone, so the log after the checkpoint at {saved} cannot be read: events may be \
-         missing. Remedy: {}",
-        self.remedies()
+         missing"
     )]
+    #[remedy("{}", self.remedies())]
     SlotLost { slot: String, saved: Box<PostgresPosition> },
-    #[error("replication slot `{slot}` is {found}, expected {expected}. Remedy: {remedy}")]
+    #[error("replication slot `{slot}` is {found}, expected {expected}")]
+    #[remedy("{remedy}")]
     SlotKind {
         slot: String,
         found: String,
@@ -163,16 +177,16 @@ pub enum PostgresError {
         remedy: &'static str,
     },
     #[error(
-        "replication slot `{slot}` was invalidated by the server ({reason}), expected a valid slot: the unread log \
-         is gone and events may be missing. Remedy: {}",
-        self.remedies()
+        "replication slot `{slot}` was invalidated by the server ({reason}), expected a valid slot: the unread log is \
+         gone and events may be missing"
     )]
+    #[remedy("{}", self.remedies())]
     SlotInvalidated { slot: String, reason: String },
     #[error(
         "replication slot `{slot}` is at {confirmed}, ahead of the checkpoint at {saved}: the slot was recreated or \
-         advanced, and the events between these positions may be missing. Remedy: {}",
-        self.remedies()
+         advanced, and the events between these positions may be missing"
     )]
+    #[remedy("{}", self.remedies())]
     SlotAhead { slot: String, confirmed: Lsn, saved: Lsn },
     #[error("replication slot `{slot}` is active for pid {pid}: waiting until it is free")]
     SlotActive { slot: String, pid: i32 },
@@ -190,31 +204,28 @@ pub enum PostgresError {
     Ownership(#[from] Box<OwnershipError>),
     #[error(
         "replication slot `{slot}` is gone and the pipeline has no checkpoint, but {place} shows that pipeline \
-         `{pipeline}` has run before: events may be missing. Remedy: {}",
-        self.remedies()
+         `{pipeline}` has run before: events may be missing"
     )]
+    #[remedy("{}", self.remedies())]
     SlotAndCheckpointLost {
         slot: String,
         pipeline: String,
         place: String,
     },
     #[error(
-        "the server's log is not the one that the position {saved} was saved in: {evidence}. The server was \
-         restored, rewound or replaced, so published events may be missing from its database. Remedy: {}",
-        self.remedies()
+        "the server's log is not the one that the position {saved} was saved in: {evidence}. The server was restored, \
+         rewound or replaced, so published events may be missing from its database"
     )]
+    #[remedy("{}", self.remedies())]
     OtherLog { saved: Lsn, evidence: String },
     #[error(
-        "the checkpoint is from a different server: this server has system identifier {found}, and the checkpoint \
-         has {saved}. Remedy: {}",
-        self.remedies()
+        "the checkpoint is from a different server: this server has system identifier {found}, and the checkpoint has \
+         {saved}"
     )]
+    #[remedy("{}", self.remedies())]
     OtherServer { found: u64, saved: u64 },
-    #[error(
-        "the server is on timeline {found}, but the checkpoint at {saved} is on timeline {timeline}, and {reason}. \
-         Remedy: {}",
-        self.remedies()
-    )]
+    #[error("the server is on timeline {found}, but the checkpoint at {saved} is on timeline {timeline}, and {reason}")]
+    #[remedy("{}", self.remedies())]
     Timeline {
         found: u32,
         timeline: u32,
@@ -223,16 +234,15 @@ pub enum PostgresError {
     },
     #[error(
         "the server is on timeline {found}, older than the checkpoint at {saved} on timeline {timeline}: this server \
-         is a former primary, and another server was promoted. Remedy: {}",
-        self.remedies()
+         is a former primary, and another server was promoted"
     )]
+    #[remedy("{}", self.remedies())]
     OlderTimeline { found: u32, timeline: u32, saved: Lsn },
     #[error(
         "events up to {relayed} on timeline {timeline} were published, but the server was promoted to timeline \
-         {found} at {switch_point}, before it had received them all: some published events are not in its database. \
-         Remedy: {}",
-        self.remedies()
+         {found} at {switch_point}, before it had received them all: some published events are not in its database"
     )]
+    #[remedy("{}", self.remedies())]
     PastSwitchPoint {
         /// The end of the last transaction or message with relayed events, or the commit LSN of a partly relayed
         /// transaction.
@@ -245,9 +255,9 @@ pub enum PostgresError {
     },
     #[error(
         "replication slot `{slot}` {found} on the server that was promoted to timeline {timeline}: the slot was not \
-         synchronised to that server, so the log after {saved} cannot be read and events may be missing. Remedy: {}",
-        self.remedies()
+         synchronised to that server, so the log after {saved} cannot be read and events may be missing"
     )]
+    #[remedy("{}", self.remedies())]
     SlotNotSynchronised {
         slot: String,
         /// The slot's state in words, such as `does not exist`.
@@ -258,19 +268,15 @@ pub enum PostgresError {
     },
     #[error(
         "the checkpoint at {saved} is beyond the end of the server's log at {end}: the server lost log that tailpost \
-         had already read, or it is a different server. Remedy: {}",
-        self.remedies()
+         had already read, or it is a different server"
     )]
+    #[remedy("{}", self.remedies())]
     BeyondLog { saved: Lsn, end: Lsn },
-    #[error(
-        "`start` is {start}, but the oldest position that slot `{slot}` can deliver is {confirmed}. Remedy: remove \
-         `start` from the pipeline file, or set a later position"
-    )]
+    #[error("`start` is {start}, but the oldest position that slot `{slot}` can deliver is {confirmed}")]
+    #[remedy("remove `start` from the pipeline file, or set a later position")]
     StartTooEarly { slot: String, start: Lsn, confirmed: Lsn },
-    #[error(
-        "`start` is {start}, but the server's log ends at {end}, so all new events up to there would be skipped. \
-         Remedy: remove `start` from the pipeline file, or set a position of this server"
-    )]
+    #[error("`start` is {start}, but the server's log ends at {end}, so all new events up to there would be skipped")]
+    #[remedy("remove `start` from the pipeline file, or set a position of this server")]
     StartTooLate { start: Lsn, end: Lsn },
     #[error(
         "replication slot `{slot}` does not exist on the standby at {address}: waiting for a primary among the DSN's servers"
@@ -283,8 +289,11 @@ pub enum PostgresError {
     SlotOfPrimary { slot: String, address: String },
     #[error(
         "replication slot `{slot}` on the standby at {address} seems to be left from its time as the primary: waiting \
-         until a primary of the DSN answers. Remedy: if that primary has the slot too, run SELECT \
-         pg_drop_replication_slot('{slot}') on the standby. To read a slot that was made on a standby, add target_session_attrs=standby to the DSN"
+         until a primary of the DSN answers"
+    )]
+    #[remedy(
+        "if that primary has the slot too, run SELECT pg_drop_replication_slot('{slot}') on the standby. To read a \
+         slot that was made on a standby, add target_session_attrs=standby to the DSN"
     )]
     SlotOfFormerPrimary { slot: String, address: String },
     #[error(
@@ -338,10 +347,6 @@ impl PostgresError {
                 source: Box::new(error),
             },
         }
-    }
-
-    pub(crate) fn recovery_action(&self) -> RecoveryAction {
-        self.fault().action
     }
 
     /// Whether the server has refused a stream because another process reads the slot.

@@ -39,6 +39,7 @@ use start::session::{PostgresConnection, StreamStart};
 use stream::{WalStream, WalStreamOptions};
 use tailpost_config as config;
 use tailpost_core::position::Position;
+use tailpost_core::report::log_failure;
 use tailpost_source::select::ChangeSelector;
 use tailpost_source::table_coverage::renamed_outboxes::RenamedRowPolicy;
 use tailpost_source::{LogChannel, PipelineIdentity, SourceError, SourceOptions, TableCoverageReport};
@@ -91,11 +92,12 @@ impl SlotReader {
             slot = self.config.slot,
             position = %position,
             pid = link.pid(),
-            "streaming"
+            "{}",
+            self.identity.stream_start_message(&log.source_status)
         );
         if let Some(gap) = gap.filter(|_| !recovery.is_refill()) {
             tracing::warn!(
-                gap,
+                gap = gap.cause(),
                 position = %position,
                 "a gap was accepted by the operator; events before this position may be missing"
             );

@@ -2,6 +2,8 @@
 //!
 //! The log has such a move as a DELETE and an INSERT, and nothing tells that INSERT from a new event.
 
+use tailpost_core::report::{Diagnosis, diagnosis};
+
 use super::connection::control::{ControlConnection, column_value};
 use super::error::PostgresError;
 use super::pgoutput::relation::RelationName;
@@ -58,13 +60,16 @@ impl UpdatedPartitionKey {
         Ok(keys)
     }
 
-    pub(crate) fn warning(&self) -> String {
-        format!(
-            "outbox {} is partitioned by `{}`. An UPDATE that moves a row to another partition is logged as an INSERT, \
-             so its event is sent again. Remedy: stop the poller and all other updates of that column, or list only the \
-             partition for new rows in `outbox.tables`",
+    pub(crate) fn warning(&self) -> Diagnosis {
+        diagnosis!(
+            "outbox {} is partitioned by `{}`. An UPDATE that moves a row to another partition is logged as an \
+             INSERT, so its event is sent again",
             self.root.quoted(),
             self.column
+        )
+        .with_remedy(
+            "stop the poller and all other updates of that column, or list only the partition for new rows in \
+             `outbox.tables`",
         )
     }
 }

@@ -23,7 +23,7 @@ pub use channel::batches::BatchSender;
 pub use channel::read_ahead::ReadAhead;
 pub use channel::{CheckpointRequest, CheckpointResponder, LogChannel, StartPositionSource};
 pub use contract::LogEnd;
-pub use error::{DatabaseError, Fault, OwnershipError, RecoveryAction, SourceError, TableError};
+pub use error::{DatabaseError, Fault, OwnershipError, SourceError, TableError};
 pub use options::{RecoveryOverride, SourceOptions, checkpoint_to_source_position};
 pub use ownership::{GivenFlag, PipelineIdentity, PositionOrTraces};
 pub use replay::time_range::TimeRange;

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use tailpost_backfill::sample::{RowChoice, WantedRows};
+use tailpost_core::report::ACCOUNT;
 use tailpost_source::{SourceError, SqlDialect};
 
 use super::{ColumnUse, PlannedSort, QueryRow, SqlConnection, TableDescription, join_with_and};
@@ -121,16 +122,16 @@ impl TableDescription {
 
     /// The SQL that lets the DSN's user read all rows.
     pub(crate) fn grant_select_sql(&self) -> String {
-        let select = format!("GRANT SELECT ON {} to the DSN's user", self.quoted);
+        let select = format!("GRANT SELECT ON {} TO {ACCOUNT}", self.quoted);
         let bypass = if self.hides_rows {
-            "; ALTER ROLE ... BYPASSRLS"
+            format!("; ALTER ROLE {ACCOUNT} BYPASSRLS")
         } else {
-            ""
+            String::new()
         };
         match self.dialect {
             SqlDialect::Postgres => {
                 let schema = self.dialect.quote_name(&self.table.schema);
-                format!("GRANT USAGE ON SCHEMA {schema} to the DSN's user; {select}{bypass}")
+                format!("GRANT USAGE ON SCHEMA {schema} TO {ACCOUNT}; {select}{bypass}")
             }
             SqlDialect::Mysql => select,
         }

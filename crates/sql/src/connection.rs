@@ -6,6 +6,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use tailpost_backfill::LockWatch;
 use tailpost_core::position::{DatabaseKind, HighestKeys, Horizon, LogCoordinates, Position, RowsBeforeGap};
+use tailpost_core::report::Diagnosis;
 use tailpost_source::{LogEnd, SourceError, SqlDialect, TableError};
 
 use super::{Partitions, TableDescription, TimeColumn};
@@ -135,7 +136,7 @@ pub trait SqlConnection: Send {
     }
 
     /// A warning for each pattern of a backfill that can match tables which the DSN's user cannot see.
-    async fn warnings_of_unseen_matches(&mut self) -> Result<Vec<String>, SourceError> {
+    async fn warnings_of_unseen_matches(&mut self) -> Result<Vec<Diagnosis>, SourceError> {
         Ok(Vec::new())
     }
 
@@ -165,7 +166,7 @@ pub trait SqlConnection: Send {
     }
 
     /// The reason why the source cannot record horizons on this server.
-    async fn find_obstacle_to_horizons(&mut self) -> Result<Option<&'static str>, SourceError> {
+    async fn find_obstacle_to_horizons(&mut self) -> Result<Option<Diagnosis>, SourceError> {
         Ok(None)
     }
 

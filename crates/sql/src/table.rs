@@ -1,12 +1,12 @@
 //! The description of a table whose rows are read by queries.
 
 use std::sync::Arc;
-
 use tailpost_backfill::inserted::identity_of_key;
 use tailpost_config::TableFields;
 use tailpost_config::pipeline::find_column;
 use tailpost_core::event::SelectedAs;
 use tailpost_core::position::RowIdentity;
+use tailpost_core::report::Diagnosis;
 use tailpost_core::row::{CellValue, ColumnKind, NameCase, Table};
 use tailpost_core::time::time_format::TimeFormat;
 use tailpost_source::channel::run_history::integer_key_column;
@@ -39,7 +39,7 @@ pub struct TableDescription {
     /// Whether the DSN's user has the right to read the whole table. Otherwise only a query shows which part is forbidden.
     pub is_readable: bool,
     /// Why the rows cannot be read in a consistent order; `None` if they can.
-    pub obstacle: Option<String>,
+    pub obstacle: Option<Diagnosis>,
 }
 
 #[derive(Debug, Clone)]
@@ -135,8 +135,8 @@ impl TableDescription {
     /// Fails if an event from a stored row would get another id than the same event from the log.
     pub(crate) fn require_id_column(&self, fields: &TableFields<'_>) -> Result<(), TableError> {
         let Some(id) = fields.id else { return Ok(()) };
-        let remedy = "without an id of their own, the replayed events would get other ids. Remedy: name the column in \
-                      `columns.event_id`, or replay from the log";
+        let remedy = "name the column in `columns.event_id`, or replay from the log, because without an id of their \
+            own, the replayed events would get other ids";
         let id = id.name().ok_or_else(|| TableError::DerivedIds {
             table: self.name.to_string(),
         })?;

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 
 use rustix::fs::{Access, access, statvfs};
 use tailpost_core::report::finding::Finding;
+use tailpost_core::report::{Diagnosis, diagnosis};
 
 /// A disk with fewer free bytes than this is reported as almost full.
 const LITTLE_ROOM: u64 = 64 << 20;
@@ -45,7 +46,7 @@ impl RequiredWritablePath {
         }
     }
 
-    fn check_access(&self) -> Result<&'static str, String> {
+    fn check_access(&self) -> Result<&'static str, Diagnosis> {
         let key = self.key;
         if !self.path.exists() {
             self.check_can_create_in(self.folder())?;
@@ -56,16 +57,13 @@ impl RequiredWritablePath {
                 self.check_can_create_in(&self.path)?;
             }
             (_, true) => {
-                return Err(format!(
-                    "is a folder, expected a file that can be written. Remedy: correct {key}"
-                ));
+                return Err(diagnosis!("is a folder, expected a file that can be written")
+                    .with_remedy(format!("correct {key}")));
             }
             (needs, false) => {
                 OpenOptions::new().append(true).open(&self.path).map_err(|error| {
-                    format!(
-                        "{error}, expected a file that this user can write. Remedy: grant the user write permission, \
-                         or correct {key}"
-                    )
+                    diagnosis!("{error}, expected a file that this user can write")
+                        .with_remedy(format!("grant the user write permission, or correct {key}"))
                 })?;
                 if needs == PathRequirement::FilesBeside {
                     self.check_can_create_in(self.folder())?;
@@ -74,11 +72,11 @@ impl RequiredWritablePath {
         }
         for path in self.opened_with.iter().filter(|path| path.exists()) {
             OpenOptions::new().append(true).open(path).map_err(|error| {
-                format!(
-                    "cannot open the related file `{}`: {error}, expected a file that this user can write. Remedy: \
-                     grant the user write permission, or correct {key}",
+                diagnosis!(
+                    "cannot open the related file `{}`: {error}, expected a file that this user can write",
                     path.display()
                 )
+                .with_remedy(format!("grant the user write permission, or correct {key}"))
             })?;
         }
         Ok("can be written")
@@ -100,28 +98,28 @@ impl RequiredWritablePath {
     }
 
     /// Checks that files can be created in this folder or, if it is missing, that the folder can be created.
-    fn check_can_create_in(&self, folder: &Path) -> Result<(), String> {
+    fn check_can_create_in(&self, folder: &Path) -> Result<(), Diagnosis> {
         let key = self.key;
         let there = nearest_existing_path(folder);
         let shown = there.display();
         if !there.is_dir() {
-            return Err(format!(
-                "`{shown}` is not a folder, expected a folder. Remedy: correct {key}"
-            ));
+            return Err(
+                diagnosis!("`{shown}` is not a folder, expected a folder").with_remedy(format!("correct {key}"))
+            );
         }
         if there != folder && self.needs == PathRequirement::File {
             let missing = folder.display();
-            return Err(format!(
-                "there is no folder `{missing}`, expected a folder that this user can write. Remedy: create it, or \
-                 correct {key}"
-            ));
+            return Err(
+                diagnosis!("there is no folder `{missing}`, expected a folder that this user can write")
+                    .with_remedy(format!("create it, or correct {key}")),
+            );
         }
         access(there, Access::WRITE_OK | Access::EXEC_OK).map_err(|error| {
-            format!(
-                "cannot create files in `{shown}` ({}), expected a folder that this user can write. Remedy: grant the \
-                 user write permission, or correct {key}",
+            diagnosis!(
+                "cannot create files in `{shown}` ({}), expected a folder that this user can write",
                 io::Error::from(error)
             )
+            .with_remedy(format!("grant the user write permission, or correct {key}"))
         })
     }
 }
@@ -162,10 +160,7 @@ fn free_space_finding(subject: String, found: &str, free: u64) -> Finding {
     if free < LITTLE_ROOM {
         Finding::warning(
             subject,
-            format!(
-                "{left}, expected at least {}. Remedy: free up disk space",
-                LITTLE_ROOM >> 20
-            ),
+            diagnosis!("{left}, expected at least {}", LITTLE_ROOM >> 20).with_remedy("free up disk space"),
         )
     } else {
         Finding::good(subject, left)

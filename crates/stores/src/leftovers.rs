@@ -6,6 +6,7 @@ use std::{fs, io};
 use futures_util::future::BoxFuture;
 use tailpost_config::Pipeline;
 use tailpost_core::delivery::DeliveryError;
+use tailpost_core::report::Failure;
 use tailpost_core::report::leftover::{Leftover, LeftoverKind, ReasonToKeep};
 
 use super::checkpoints::kafka::{KafkaStore, WrittenBy};
@@ -23,7 +24,7 @@ pub enum StoreRemoval {
     SharedCheckpoint(SharedStoreClient),
 }
 
-#[derive(Debug, thiserror::Error)]
+#[derive(Debug, thiserror::Error, Failure)]
 pub enum StoreRemovalError {
     #[error(transparent)]
     File(#[from] io::Error),

@@ -6,17 +6,21 @@ mod row_dry_run;
 mod schemas;
 mod shared_ids;
 
+use self::report::CheckReport;
+use self::row_dry_run::{ExampleRecord, SampleRowDryRun};
+use super::shared::group_options::{self, GroupArguments};
+use super::shared::new_file::DRAFT_LINE;
+use super::shared::pipeline_choice::PipelineListArguments;
+use clap::Args;
 use std::path::Path;
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
-
-use clap::Args;
 use tailpost_clients::kafka;
 use tailpost_config as config;
 use tailpost_core::event::UnreadableReason;
-use tailpost_core::report::error_text::error_chain;
 use tailpost_core::report::finding::{Finding, FindingLevel};
+use tailpost_core::report::{Failure, diagnosis};
 use tailpost_factories::sources;
 use tailpost_observe::logs;
 use tailpost_observe::logs::LogFormat;
@@ -26,12 +30,6 @@ use tailpost_source::{PipelineIdentity, PositionOrTraces};
 use tailpost_stores::earlier_runs::EarlierRunSearch;
 use tailpost_stores::{audit, checkpoints, dead_letters, delivered, sequences, shared};
 use tokio::time::timeout;
-
-use self::report::CheckReport;
-use self::row_dry_run::{ExampleRecord, SampleRowDryRun};
-use super::shared::group_options::{self, GroupArguments};
-use super::shared::new_file::DRAFT_LINE;
-use super::shared::pipeline_choice::PipelineListArguments;
 
 /// How long `check` waits for a checkpoint on a server.
 const CHECKPOINT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -81,10 +79,13 @@ pub(super) fn run(arguments: &CheckArguments) -> ExitCode {
         ));
         findings.extend(group_options::warnings_about_local_state(&file.pipeline).filter(|_| place.is_some()));
         let lints = file.notes.iter().filter(|note| note.is_lint);
-        findings.extend(lints.map(|lint| Finding::warning("file", format!("{}: {}", lint.path, lint.message))));
+        findings.extend(lints.map(|lint| Finding::warning("file", diagnosis!("{}: {}", lint.path, lint.message))));
         if file.has_line(DRAFT_LINE) {
-            let text = "`tailpost init` wrote this file before it could read the rows, so the file can miss waiting rows or \
-                        choose wrong columns. Remedy: run the SQL of `init`, and then `init` again";
+            let text = diagnosis!(
+                "`tailpost init` wrote this file before it could read the rows, so the file can miss waiting rows or \
+                 choose wrong columns"
+            )
+            .with_remedy("run the SQL of `init`, and then `init` again");
             findings.push(Finding::warning("file", text));
         }
         report.add_pipeline(file, &findings, &examples);
@@ -111,7 +112,7 @@ async fn read_checkpoint_or_earlier_run_signs(
     state_dir: &Path,
 ) -> (Option<PositionOrTraces>, Vec<Finding>) {
     const SUBJECT: &str = "checkpoint";
-    let unread = |reason| Finding::warning(SUBJECT, format!("not compared with the database: {reason}"));
+    let unread = |reason| Finding::warning(SUBJECT, diagnosis!("not compared with the database: {reason}"));
     let finding = match timeout(CHECKPOINT_TIMEOUT, checkpoints::peek_checkpoint(pipeline, state_dir)).await {
         Ok(Ok(document)) => {
             let beginning = identity
@@ -119,14 +120,14 @@ async fn read_checkpoint_or_earlier_run_signs(
                 .await;
             let unread = beginning.traces.unread.iter();
             let unread = unread
-                .map(|place| format!("none, and a place that could show an earlier start cannot be read: {place}"));
+                .map(|place| diagnosis!("none, and a place that could show an earlier start cannot be read: {place}"));
             let findings = unread.map(|text| Finding::warning(SUBJECT, text)).collect();
             return (Some(beginning), findings);
         }
         // The store's own finding says whether that is a failure.
-        Ok(Err(error)) if error.is_store_inaccessible() => unread(error_chain(&error)),
-        Ok(Err(error)) => Finding::bad(SUBJECT, error_chain(&error)),
-        Err(_) => unread(format!("its store did not answer within {CHECKPOINT_TIMEOUT:?}")),
+        Ok(Err(error)) if error.is_store_inaccessible() => unread(error.diagnosis()),
+        Ok(Err(error)) => Finding::bad(SUBJECT, error.diagnosis()),
+        Err(_) => unread(diagnosis!("its store did not answer within {CHECKPOINT_TIMEOUT:?}")),
     };
     (None, vec![finding])
 }

@@ -8,6 +8,7 @@ use tailpost_config::pipeline::KeyHash;
 use tailpost_config::{Pipeline, PrefixPattern, SinkConfig, Template};
 use tailpost_core::position::Position;
 use tailpost_core::record::Record;
+use tailpost_core::report::diagnosis;
 use tailpost_core::report::finding::Finding;
 use tailpost_core::report::plural::count_of;
 use tailpost_readers::comparison::sent_records::{
@@ -119,7 +120,7 @@ fn check_matching_topics(
     }
     if let Some((_, topic, text)) = moved.iter().max() {
         let count = count_of(moved.len(), "topics");
-        let text = format!("keys would move in {count} that the file can name. If events go to `{topic}`, {text}");
+        let text = diagnosis!("keys would move in {count} that the file can name. If events go to `{topic}`, {text}");
         return Some(Finding::warning(PARTITIONS, text));
     }
     let text = match (fitting, unread) {
@@ -180,10 +181,13 @@ fn find_rows_sent_since_trial(
     let pairs = pair_rows_with_records(built, &foreign);
     let count = pairs.iter().filter(|pair| pair.row < newest_own).count();
     (count > 0).then(|| {
-        let text = format!(
-            "the pipeline has run before, and another relay has sent at least {} since then. A start sends them again. \
-             Remedy: if that run was a trial, end it with `tailpost remove FILE --yes --force`, delete FILE, and run `init` again",
+        let text = diagnosis!(
+            "the pipeline has run before, and another relay has sent at least {} since then. A start sends them again",
             count_of(count, "rows")
+        )
+        .with_remedy(
+            "if that run was a trial, end it with `tailpost remove FILE --yes --force`, delete FILE, and run `init` \
+             again",
         );
         Finding::warning(REPEATS, text)
     })
@@ -210,11 +214,12 @@ pub(super) async fn count_events_of_first_start(pipeline: &Pipeline) -> Option<F
     };
     scan.close().await;
     (count > 0).then(|| {
-        let text = format!(
-            "the first start sends {precision}{} from the time since `start`. They arrive twice if a poller has sent them. \
-             Remedy: while the poller still runs, delete the file, run `init` again, and start at once",
+        let text = diagnosis!(
+            "the first start sends {precision}{} from the time since `start`. They arrive twice if a poller has sent \
+             them",
             count_of(count, "events")
-        );
+        )
+        .with_remedy("while the poller still runs, delete the file, run `init` again, and start at once");
         Finding::warning(REPEATS, text)
     })
 }

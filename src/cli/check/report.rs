@@ -1,21 +1,19 @@
 //! Prints the findings of `tailpost check`, as lines or as one JSON document.
 
-use std::collections::BTreeMap;
-
-use serde::Serialize;
-use serde_json::value::RawValue;
-use tailpost_config::LoadedPipeline;
-use tailpost_core::record::Record;
-use tailpost_core::record::encoded::RecordPart;
-use tailpost_core::report::diagnosis::Diagnosis;
-use tailpost_core::report::finding::{Finding, FindingLevel};
-use tailpost_core::report::plural::count_of;
-use tailpost_sink::json_line;
-
 use super::row_dry_run::ExampleRecord;
 use crate::cli::shared::output::{
     colour_by_level, escape_control_chars, print_and_report_write_error, stdout_shows_colours,
 };
+use serde::Serialize;
+use serde_json::value::RawValue;
+use std::collections::BTreeMap;
+use tailpost_config::LoadedPipeline;
+use tailpost_core::record::Record;
+use tailpost_core::record::encoded::RecordPart;
+use tailpost_core::report::CauseAndRemedy;
+use tailpost_core::report::finding::{Finding, FindingLevel};
+use tailpost_core::report::plural::count_of;
+use tailpost_sink::json_line;
 
 pub(super) struct CheckReport {
     is_json: bool,
@@ -52,7 +50,7 @@ struct JsonFinding {
     verdict: String,
     subject: String,
     #[serde(flatten)]
-    diagnosis: Diagnosis,
+    diagnosis: CauseAndRemedy,
 }
 
 #[derive(Serialize)]
@@ -135,12 +133,12 @@ impl CheckReport {
         let label = self.colour_by_level(verdict, &format!("{:4}", verdict.label()));
         self.print_line(&format!(
             "  {label}  {}",
-            escape_control_chars(&format!("{subject}: {diagnosis}"))
+            escape_control_chars(&format!("{subject}: {}", diagnosis.line()))
         ));
         JsonFinding {
             verdict: verdict.label().to_lowercase(),
             subject,
-            diagnosis,
+            diagnosis: diagnosis.into(),
         }
     }
 

@@ -1,7 +1,8 @@
 //! Sends the newest rows of the selected tables through the pipeline's processors. No record reaches a sink.
 
+use super::schemas::ReadOnlySchemaFetcher;
+use super::shared_ids::{CountedOutbox, find_shared_ids};
 use std::collections::{BTreeMap, BTreeSet};
-
 use tailpost_backfill::RowSampler;
 use tailpost_backfill::sample::{RowChoice, SampledRows, TableSample, WantedRows};
 use tailpost_clients::schema_registry::{RegistryError, SchemaRequest};
@@ -10,16 +11,13 @@ use tailpost_config::syntax::template::column_of_path;
 use tailpost_config::{ErrorPolicy, Pipeline, ProcessorConfig, SinkConfig, SinkPayloadSource};
 use tailpost_core::event::{ChangeEvent, SelectedAs};
 use tailpost_core::record::Record;
-use tailpost_core::report::error_text::error_chain;
+use tailpost_core::report::diagnosis;
 use tailpost_core::report::finding::Finding;
 use tailpost_core::report::plural::count_of;
 use tailpost_core::row::{ColumnKind, Table};
 use tailpost_factories::sources;
 use tailpost_processors::{ProcessError, ProcessorChain};
 use tailpost_readers::schemas::{ProcessedEvent, process_to_end};
-
-use super::schemas::ReadOnlySchemaFetcher;
-use super::shared_ids::{CountedOutbox, find_shared_ids};
 
 const SUBJECT: &str = "rows";
 /// A wildcard can select thousands of tables.
@@ -73,7 +71,7 @@ impl SampleRowDryRun {
             Err(_) if has_database_failed => {}
             Err(error) => dry_run
                 .findings
-                .push(Finding::warning(SUBJECT, format!("not tried: {}", error_chain(&error)))),
+                .push(Finding::warning(SUBJECT, diagnosis!("not tried: {error}"))),
         }
         dry_run
     }
@@ -134,7 +132,7 @@ impl SampleRowDryRun {
             Err(reason) => {
                 return self
                     .findings
-                    .push(Finding::warning(subject, format!("not tried: {reason}")));
+                    .push(Finding::warning(subject, diagnosis!("not tried: {reason}")));
             }
         };
         for column in rows
@@ -142,10 +140,8 @@ impl SampleRowDryRun {
             .iter()
             .filter(|_| sample.selection == SelectedAs::Outbox)
         {
-            let text = format!(
-                "`{column}` has times in the future, but tailpost sends each event at its commit. Remedy: if that time should \
-                 delay the event, let the application write the row when it is due"
-            );
+            let text = diagnosis!("`{column}` has times in the future, but tailpost sends each event at its commit")
+                .with_remedy("if that time should delay the event, let the application write the row when it is due");
             self.findings.push(Finding::warning(&subject, text));
         }
         for single in pipeline.single_sink_pipelines() {
@@ -160,7 +156,7 @@ impl SampleRowDryRun {
                 Err(reason) => {
                     return self
                         .findings
-                        .push(Finding::warning(subject, format!("not tried: {reason}")));
+                        .push(Finding::warning(subject, diagnosis!("not tried: {reason}")));
                 }
             };
             self.findings
@@ -226,8 +222,8 @@ impl ProcessedRows {
                 .map(|field| warn_of_misquoted_field(subject, field)),
         );
         if self.has_repeated_id {
-            let text = "two events have the same id, so a target or a consumer drops one as a repeat. Remedy: name a \
-                        unique column in `columns.event_id`, or `null` for ids from the log";
+            let text = diagnosis!("two events have the same id, so a target or a consumer drops one as a repeat")
+                .with_remedy("name a unique column in `columns.event_id`, or `null` for ids from the log");
             findings.push(Finding::bad(subject, text));
         }
         let is_key_named = outboxes().all(|outbox| match &outbox.key {
@@ -235,7 +231,8 @@ impl ProcessedRows {
             None => outbox.columns.aggregate_id.contains('.'),
         });
         if is_key_named && !self.records.is_empty() && self.records.iter().all(|record| record.key.is_none()) {
-            let text = "no record has a key, so events have no order. Remedy: correct `key` or `columns.aggregate_id`";
+            let text = diagnosis!("no record has a key, so events have no order")
+                .with_remedy("correct `key` or `columns.aggregate_id`");
             findings.push(Finding::warning(subject, text));
         }
         let routed = outboxes().filter(|outbox| outbox.topic.is_some());
@@ -270,7 +267,7 @@ impl ProcessedRows {
                 ErrorPolicy::DeadLetter => "becomes a dead letter",
                 ErrorPolicy::Skip => "is skipped",
             };
-            let text = format!(
+            let text = diagnosis!(
                 "{tried}, {} refused; such an event {outcome}: {}",
                 self.errors.len(),
                 error.problem
@@ -287,14 +284,14 @@ impl ProcessedRows {
                 .is_some_and(|value| looks_like_large_object_oid(value))
         };
         let risk = match &self.records[..] {
-            [] => "a filter or the layout leaves all of them out",
+            [] => "a filter or the layout leaves all of them out".into(),
             records if records.iter().all(is_number) => {
-                "each value is only a number, as if it named a large object. Remedy: if Hibernate writes the payload, \
-                 remove @Lob"
+                diagnosis!("each value is only a number, as if it named a large object")
+                    .with_remedy("if Hibernate writes the payload, remove @Lob")
             }
             _ => return Finding::good(subject, tried),
         };
-        Finding::warning(subject, format!("{tried}: {risk}"))
+        Finding::warning(subject, diagnosis!("{tried}: {risk}"))
     }
 }
 
@@ -319,10 +316,10 @@ fn find_misquoted_columns(sink: &SinkConfig, table: &Table) -> Vec<String> {
 }
 
 fn warn_of_misquoted_field(subject: &str, field: &str) -> Finding {
-    let text = format!(
-        "`payload_template` gives broken JSON, because `{field}` is a text without quotes or a document in quotes. \
-         Remedy: write `${{json:{field}}}`, without quotes"
-    );
+    let text = diagnosis!(
+        "`payload_template` gives broken JSON, because `{field}` is a text without quotes or a document in quotes"
+    )
+    .with_remedy(format!("write `${{json:{field}}}`, without quotes"));
     Finding::warning(subject, text)
 }
 
@@ -356,8 +353,8 @@ fn check_non_outbox_table_config(pipeline: &Pipeline, sample: &TableSample, subj
             && !is_prefix(pattern.as_str())
             && pattern.matches_table_with_case(table.name_case, &table.schema, &table.name)
     }) {
-        let text = "an outbox processor names it, but the source reads it as an ordinary table. Remedy: move it from \
-                    `tables` to `outbox.tables` of the source";
+        let text = diagnosis!("an outbox processor names it, but the source reads it as an ordinary table")
+            .with_remedy("move it from `tables` to `outbox.tables` of the source");
         findings.push(Finding::bad(subject, text));
     }
     for single in pipeline.single_sink_pipelines() {
@@ -366,7 +363,7 @@ fn check_non_outbox_table_config(pipeline: &Pipeline, sample: &TableSample, subj
         for (id, effect, columns) in chain.take_unknown_columns() {
             let meant = columns.into_iter().filter(|column| column.is_meant);
             findings.extend(
-                meant.map(|column| Finding::warning(subject, format!("`{}` in `{id}`: {effect}", column.path))),
+                meant.map(|column| Finding::warning(subject, diagnosis!("`{}` in `{id}`: {effect}", column.path))),
             );
         }
         let destination = match &single.sink {
@@ -379,10 +376,11 @@ fn check_non_outbox_table_config(pipeline: &Pipeline, sample: &TableSample, subj
             .filter_map(column_of_path);
         // A filter may keep the table's changes from the sink.
         for column in columns.filter(|column| is_refused && table.column_index(column).is_none()) {
-            let text = format!(
-                "has no column `{column}`, so sink `{}` gives its changes no destination. Remedy: correct the sink's template",
+            let text = diagnosis!(
+                "has no column `{column}`, so sink `{}` gives its changes no destination",
                 single.sink.id()
-            );
+            )
+            .with_remedy("correct the sink's template");
             findings.push(Finding::bad(subject, text));
         }
     }

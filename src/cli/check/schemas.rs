@@ -12,6 +12,7 @@ use tailpost_config::pipeline::{
 use tailpost_config::syntax::schema_version::SchemaVersion;
 use tailpost_config::{Pipeline, ProcessorConfig, SchemaFormat};
 use tailpost_core::report::finding::{Finding, FindingLevel};
+use tailpost_core::report::{Failure, diagnosis};
 use tailpost_processors::ProcessorChain;
 
 /// A schema whose subject depends on no event.
@@ -57,7 +58,7 @@ async fn check_schema_registries(pipeline: &Pipeline) -> Vec<Finding> {
                     used.registry.url, used.format
                 ),
             ),
-            Err(error) => Finding::bad(SUBJECT, error.to_string()),
+            Err(error) => Finding::bad(SUBJECT, error.diagnosis()),
         });
     }
     findings
@@ -219,10 +220,10 @@ impl FixedSubjectSchema {
                 return Finding::good(subject, "the first event will register the pipeline file's `schema`");
             }
             (Ok(RegistryAnswer::Missing), _) => {
-                format!("the registry lacks {selector}. Remedy: register the schema, or correct `subject`")
+                diagnosis!("the registry lacks {selector}").with_remedy("register the schema, or correct `subject`")
             }
-            (Ok(RegistryAnswer::Unusable(fault)), _) => format!("{selector} {fault}"),
-            (Err(error), _) => error.to_string(),
+            (Ok(RegistryAnswer::Unusable(fault)), _) => diagnosis!("{selector} {fault}"),
+            (Err(error), _) => error.diagnosis(),
         };
         if self.is_required {
             Finding::bad(subject, problem)

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use tailpost_config::Pipeline;
 use tailpost_core::event::ChangeEvent;
 use tailpost_core::record::Record;
+use tailpost_core::report::diagnosis;
 use tailpost_core::report::finding::Finding;
 use tailpost_processors::ProcessorChain;
 
@@ -46,9 +47,12 @@ pub(super) fn find_shared_ids(outboxes: &[CountedOutbox]) -> Option<Finding> {
         let other = outboxes[at + 1..].iter().find(|other| one.shares_ids_with(other))?;
         Some((&one.table, &other.table))
     })?;
-    let text = format!(
-        "`{one}` and `{other}` each count their own ids, and can share a topic, so a consumer may drop events as repeats. \
-         Remedy: set `columns.event_id` to `{{from: [source.schema, source.table, id]}}`, with the name of your id column"
-    );
+    let text = diagnosis!(
+        "`{one}` and `{other}` each count their own ids, and can share a topic, so a consumer may drop events as \
+         repeats"
+    )
+    .with_remedy(format!(
+        "set `columns.event_id` to `{{from: [source.schema, source.table, id]}}`, with the name of your id column"
+    ));
     Some(Finding::warning("event ids", text))
 }

@@ -5,12 +5,13 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use rdkafka::error::KafkaError;
+use tailpost_core::report::Failure;
 use tailpost_stores::checkpoints::file::FileStoreError;
 
 use super::database::RequiredServerPrograms;
 
 /// Why the demo failed. Errors about a child process include the last lines of its log.
-#[derive(Debug, thiserror::Error)]
+#[derive(Debug, thiserror::Error, Failure)]
 pub(super) enum DemoError {
     #[error(
         "cannot find the {} server programs ({}): {}; or set {} to the folder that contains them",

@@ -15,14 +15,13 @@ mod relay;
 mod steps;
 mod wait;
 
-use std::process::ExitCode;
-
 use clap::Args;
 use database::DemoDatabase;
 use error::DemoError;
 use printer::DemoPrinter;
+use std::process::ExitCode;
 use steps::DemoResources;
-use tailpost_core::report::error_text::error_chain;
+use tailpost_core::report::Failure;
 use tokio::signal::unix::{SignalKind, signal};
 
 #[derive(Debug, Args)]
@@ -44,7 +43,7 @@ pub(super) fn run(arguments: &DemoArguments) -> ExitCode {
             ExitCode::from(super::FAILURE)
         }
         Err(error) => {
-            complain!("demo failed: {}", error_chain(&error));
+            complain!("demo failed: {}", error.diagnosis().line());
             ExitCode::from(super::FAILURE)
         }
     }

@@ -6,6 +6,7 @@ use std::time::Duration;
 use tailpost_clients::schema_registry::{SchemaFetcher, SchemaRequest};
 use tailpost_config::Pipeline;
 use tailpost_core::record::Record;
+use tailpost_core::report::{Diagnosis, diagnosis};
 use tailpost_core::status::PipelineStatus;
 use tailpost_processors::EncodingStep;
 use tailpost_readers::schemas::encode_to_end;
@@ -38,7 +39,7 @@ impl ReplayEncoder {
         &mut self,
         mut record: Box<Record>,
         original_topic: Option<&str>,
-    ) -> Result<RebuildOutcome, String> {
+    ) -> Result<RebuildOutcome, Diagnosis> {
         // Every event was committed before this command began, so each of its answers is new enough.
         let fetch = async |request: &SchemaRequest| {
             fetch_schema(request, 0, &mut self.lookups, &self.status, self.time_limit).await
@@ -47,7 +48,7 @@ impl ReplayEncoder {
             && let Err(problem) = encode_to_end(step, &mut record, original_topic, fetch).await?
         {
             let (reason, _) = problem.dead_letter_reason_and_detail();
-            return Ok(RebuildOutcome::Invalid(format!("{}: {problem}", reason.label())));
+            return Ok(RebuildOutcome::Invalid(diagnosis!("{}: {problem}", reason.label())));
         }
         Ok(RebuildOutcome::Record(record))
     }

@@ -6,11 +6,12 @@ use std::time::Duration;
 use rdkafka::error::KafkaError;
 use tailpost_clients::otlp::OtlpError;
 use tailpost_core::report::plural::{agree, count_of};
+use tailpost_core::report::{Diagnosis, Failure};
 use tailpost_sink::SinkError;
 use tailpost_stores::dead_letters::DeadLetterId;
 use tailpost_stores::dead_letters::access::DeadLetterAccessError;
 
-#[derive(Debug, thiserror::Error)]
+#[derive(Debug, thiserror::Error, Failure)]
 pub(super) enum DlqError {
     #[error("{place} has no dead letter {id} of pipeline `{pipeline}`")]
     Unknown {
@@ -27,8 +28,8 @@ pub(super) enum DlqError {
         found: String,
         pipeline: String,
     },
-    #[error("cannot replay dead letter {id}: {why}")]
-    NotToBeSent { id: DeadLetterId, why: String },
+    #[error("cannot replay dead letter {id}: {}", why.cause())]
+    NotToBeSent { id: DeadLetterId, why: Diagnosis },
     #[error("the replay was stopped: run it again for the other dead letters")]
     Stopped,
     #[error("cannot listen for signals")]
@@ -70,17 +71,17 @@ pub(super) enum DlqError {
         time_limit.as_secs()
     )]
     NoAnswer { id: DeadLetterId, time_limit: Duration },
-    #[error("cannot fetch the schema for dead letter {id}: {why}")]
-    Schema { id: DeadLetterId, why: String },
+    #[error("cannot fetch the schema for dead letter {id}: {}", why.cause())]
+    Schema { id: DeadLetterId, why: Diagnosis },
     #[error("cannot replay dead letter {id}")]
     Sink { id: DeadLetterId, source: SinkError },
     #[error("dead letter {id} was published, but the store still lists it as open, so the next replay repeats it")]
     Unmarked { id: DeadLetterId, source: Box<Self> },
-    #[error("the outcome for dead letter {id} cannot be recorded in topic `{topic}`: {why}")]
+    #[error("the outcome for dead letter {id} cannot be recorded in topic `{topic}`: {}", why.cause())]
     Mark {
         id: DeadLetterId,
         topic: String,
-        why: String,
+        why: Diagnosis,
     },
     #[error("cannot start the export of dispatch records")]
     Dispatches(#[from] OtlpError),

@@ -15,23 +15,21 @@ mod replay;
 mod sender;
 mod stats;
 
-use std::io::{self, Write};
-use std::process::ExitCode;
-
+use super::shared::pipeline_choice::OnePipelineArguments;
 use clap::{Args, Subcommand};
 use error::DlqError;
 use filter::DlqFilterArguments;
 use letter_store::{LetterContent, OpenedDeadLetters};
 use purge::PurgeArguments;
 use replay::DlqReplayArguments;
+use std::io::{self, Write};
+use std::process::ExitCode;
 use tailpost_config::Pipeline;
-use tailpost_core::report::error_text::error_chain;
+use tailpost_core::report::Failure;
 use tailpost_observe::logs;
 use tailpost_observe::logs::LogFormat;
 use tailpost_stores::dead_letters::{DeadLetterId, given_up};
 use tailpost_stores::state_files::StateFileKind;
-
-use super::shared::pipeline_choice::OnePipelineArguments;
 
 #[derive(Debug, Args)]
 pub(super) struct DlqArguments {
@@ -162,7 +160,7 @@ pub(super) fn run(arguments: DlqArguments) -> ExitCode {
             // A closed pipe is no error: the reader, such as `head`, has read enough.
             Err(DlqError::Output(error)) if error.kind() == io::ErrorKind::BrokenPipe => super::SUCCESS,
             Err(error) => {
-                complain!("{}", error_chain(&error));
+                complain!("{}", error.diagnosis().line());
                 ExitCode::from(if error.is_usage_error() {
                     super::BAD_CONFIG
                 } else {

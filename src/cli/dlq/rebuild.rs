@@ -5,11 +5,10 @@
 
 use std::sync::Arc;
 use std::time::Duration;
-
 use tailpost_clients::schema_registry::{RegistryAnswer, SchemaFetcher, SchemaRequest};
 use tailpost_config::Pipeline;
 use tailpost_core::record::Record;
-use tailpost_core::report::error_text::error_chain;
+use tailpost_core::report::{Diagnosis, Failure, diagnosis};
 use tailpost_core::status::PipelineStatus;
 use tailpost_processors::{
     ProcessorChain, RestoredEvent, is_malformed_outbox_library_row, restore_for_replay, schema_fields_of_dead_letter,
@@ -32,9 +31,9 @@ pub(super) struct RebuildOptions<'a> {
 pub(super) enum RebuildOutcome {
     Record(Box<Record>),
     /// The processors refuse the event again, for this reason.
-    Invalid(String),
+    Invalid(Diagnosis),
     /// There is nothing to send, for this reason.
-    LeftOut(String),
+    LeftOut(Diagnosis),
 }
 
 /// Builds the record to replay for a dead letter. `pipeline` must have only the sink that the dead letter was for.
@@ -45,7 +44,7 @@ pub(super) async fn rebuild_record(
     letter: &StoredDeadLetter,
     pipeline: &Pipeline,
     options: RebuildOptions<'_>,
-) -> Result<RebuildOutcome, String> {
+) -> Result<RebuildOutcome, Diagnosis> {
     let Some(stored) = letter.unprocessed_event().filter(|_| !options.as_is) else {
         let mut outcome = reuse_stored_record(letter, options.to);
         if let (RebuildOutcome::Record(record), false) = (&mut outcome, options.as_is) {
@@ -56,9 +55,9 @@ pub(super) async fn rebuild_record(
     let RestoredEvent { event, processors } = match restore_for_replay(&stored, pipeline, options.is_masked) {
         Ok(revived) => revived,
         Err(error) => {
-            return Ok(RebuildOutcome::LeftOut(format!(
-                "{error}; pass `--as-is --to TARGET` to send the stored value unchanged, or send the original with \
-                 `tailpost replay --since TIME --id EVENT_ID`"
+            return Ok(RebuildOutcome::LeftOut(error.diagnosis().with_remedy(
+                "pass `--as-is --to TARGET` to send the stored value unchanged, or send the original with `tailpost \
+                 replay --since TIME --id EVENT_ID`",
             )));
         }
     };
@@ -68,7 +67,7 @@ pub(super) async fn rebuild_record(
         is_malformed_outbox_library_row(&stored),
     ) else {
         return Ok(RebuildOutcome::LeftOut(
-            "its row does not hold exactly one message for tailpost".to_owned(),
+            "its row does not hold exactly one message for tailpost".into(),
         ));
     };
     let mut pipeline = Pipeline {
@@ -97,10 +96,10 @@ pub(super) async fn rebuild_record(
             RebuildOutcome::Record(Box::new(record))
         }
         ProcessedEvent::Skipped(reason) => {
-            RebuildOutcome::LeftOut(format!("the pipeline file skips its event ({})", reason.label()))
+            RebuildOutcome::LeftOut(diagnosis!("the pipeline file skips its event ({})", reason.label()))
         }
         ProcessedEvent::Refused(error) => {
-            RebuildOutcome::Invalid(format!("{}: {error}", error.dead_letter_reason().label()))
+            RebuildOutcome::Invalid(diagnosis!("{}: {error}", error.dead_letter_reason().label()))
         }
     })
 }
@@ -110,12 +109,12 @@ fn reuse_stored_record(letter: &StoredDeadLetter, to: Option<&str>) -> RebuildOu
         _ if letter.is_payload_omitted() => RebuildOutcome::LeftOut(
             "the dead letter is only a stub: the event's content was not stored. `tailpost replay` can \
                  send it while the log or the outbox has it; with `cleanup`, give --kept"
-                .to_owned(),
+                .into(),
         ),
         Some(target) => RebuildOutcome::Record(Box::new(letter.to_original_record(Arc::from(target)))),
-        None => RebuildOutcome::LeftOut(
-            "the target of the dead letter is not known; pass --to with a topic or URL".to_owned(),
-        ),
+        None => {
+            RebuildOutcome::LeftOut("the target of the dead letter is not known; pass --to with a topic or URL".into())
+        }
     }
 }
 
@@ -126,7 +125,7 @@ pub(super) async fn fetch_schema(
     lookups: &mut SchemaFetcher,
     status: &PipelineStatus,
     time_limit: Duration,
-) -> Result<RegistryAnswer, String> {
+) -> Result<RegistryAnswer, Diagnosis> {
     let answer = tokio::time::timeout(time_limit, lookups.wait_for_answer(Some(request), committed_us, status)).await;
     let answer = answer.map_err(|_| {
         format!(
@@ -134,15 +133,14 @@ pub(super) async fn fetch_schema(
             time_limit.as_secs()
         )
     })?;
-    answer.map_err(|error| error_chain(&error))
+    answer.map_err(|error| error.diagnosis())
 }
 
 #[cfg(test)]
 mod tests {
-    use tailpost_core::dead_letter::dead_letter_headers as names;
-
     use super::super::replay::tests::letter;
     use super::*;
+    use tailpost_core::dead_letter::dead_letter_headers as names;
 
     #[test]
     fn a_dead_letter_without_content_or_target_yields_no_record_to_replay() {
@@ -157,9 +155,9 @@ mod tests {
         ];
         assert_eq!(target(&headers[..2], None).unwrap(), "orders");
         assert_eq!(target(&headers[..2], Some("other")).unwrap(), "other");
-        assert!(target(&headers[..1], None).unwrap_err().contains("not known"));
+        assert!(target(&headers[..1], None).unwrap_err().line().contains("not known"));
         for to in [None, Some("other")] {
-            assert!(target(&headers, to).unwrap_err().contains("stub"));
+            assert!(target(&headers, to).unwrap_err().line().contains("stub"));
         }
     }
 }

@@ -17,12 +17,13 @@ use tailpost_config::{DispatchOutputConfig, Pipeline, SchemaRegistration, SinkCo
 use tailpost_core::dead_letter::dead_letter_headers;
 use tailpost_core::receipt::{RowDigest, SchemaRefs};
 use tailpost_core::record::{Header, OrderingKey, REPLAYED_AT, Record};
+use tailpost_core::report::{Diagnosis, Failure, diagnosis};
 use tailpost_core::status::trace::span::ParentSpan;
 use tailpost_core::time::calendar::format_rfc3339_millis;
-use tailpost_processors::with_remedy_for_masked_event;
+use tailpost_processors::{was_refused_after_masking, with_remedy_for_masked_event};
 use tailpost_readers::read_back::NewerIf;
 use tailpost_readers::replay::newer_records::{
-    MAY_ERASE_NEWER_RECORD, NewerRecordGuard, ReplayedTopics, warn_if_newer_records_may_be_erased,
+    NewerRecordGuard, ReplayedTopics, may_erase_newer_record, warn_if_newer_records_may_be_erased,
 };
 use tailpost_stores::audit::{AuditEntry, AuditOutcome, DispatchLog};
 use tailpost_stores::dead_letters::access::OpenedDeadLetterStore;
@@ -327,11 +328,10 @@ impl<'a, 'p> DeadLetterReplayer<'a, 'p> {
             self.send_group().await?;
         }
         let Some(sink) = sink else {
-            let why = format!(
-                "the dead letter's sink is not in the pipeline file. Remedy: replay with a copy of the file in which a \
-                 sink has the id `{}`",
+            let why = diagnosis!("the dead letter's sink is not in the pipeline file").with_remedy(format!(
+                "replay with a copy of the file in which a sink has the id `{}`",
                 letter.sink
-            );
+            ));
             return self.leave_out_dead_letter(id, why);
         };
         let options = RebuildOptions {
@@ -351,16 +351,23 @@ impl<'a, 'p> DeadLetterReplayer<'a, 'p> {
             let SinkForReplay { topics, guard, .. } = &mut self.sinks[sink];
             if guard.as_ref().is_some_and(|guard| guard.must_hold_back(record)) {
                 self.send_group().await?;
-                return self.count_and_print_failure(id, MAY_ERASE_NEWER_RECORD);
+                return self.count_and_print_failure(id, &may_erase_newer_record());
             }
             topics.add(&record.topic);
         } else {
             self.send_group().await?;
         }
         match remade.map_err(|why| DlqError::Schema { id, why })? {
-            RebuildOutcome::LeftOut(why) => self.leave_out_dead_letter(id, why),
+            RebuildOutcome::LeftOut(why) => self.leave_out_dead_letter(id, why.into()),
             RebuildOutcome::Invalid(why) => {
-                let why = with_remedy_for_masked_event(why, &letter.error);
+                let was_masked = letter
+                    .unprocessed_event()
+                    .is_some_and(|stored| was_refused_after_masking(&stored));
+                let why = if was_masked {
+                    with_remedy_for_masked_event(why.into())
+                } else {
+                    why.into()
+                };
                 if arguments.dry_run {
                     return self.count_and_print_failure(id, &why);
                 }
@@ -369,7 +376,7 @@ impl<'a, 'p> DeadLetterReplayer<'a, 'p> {
                     &mut self.sinks[sink].sender,
                     id,
                     SystemTime::now(),
-                    Some(&why),
+                    Some(&why.line()),
                     None,
                 )
                 .await?;
@@ -466,16 +473,25 @@ impl<'a, 'p> DeadLetterReplayer<'a, 'p> {
                 .await
                 .map_err(|source| DlqError::Sink { id, source })?,
         };
-        let why = match delivery
-        {
+        let why = match delivery {
             ReplayDelivery::Acked if sender.dropped_duplicate_count() > repeats => Some(
-                "the target dropped it as a repeat, because it has seen its id: if that was another event, replay it after \
-                 the target's deduplication window".to_owned()),
+                "the target dropped it as a repeat, because it has seen its id: if that was another event, \
+                 replay it after the target's deduplication window"
+                    .into(),
+            ),
             ReplayDelivery::Acked => None,
             ReplayDelivery::Refused(error) => Some(error.text),
             ReplayDelivery::NoAnswer => return Err(DlqError::NoAnswer { id, time_limit }),
         };
-        let marked = store_replay_outcome(self.stored, sender, id, now, why.as_deref(), mark).await;
+        let marked = store_replay_outcome(
+            self.stored,
+            sender,
+            id,
+            now,
+            why.as_ref().map(Diagnosis::line).as_deref(),
+            mark,
+        )
+        .await;
         if let Some(dispatches) = &mut self.dispatches
             && let Err(error) = dispatches.write(&letter.sink, replay_audit_entry(letter, &record, why.clone()))
         {
@@ -507,23 +523,23 @@ impl<'a, 'p> DeadLetterReplayer<'a, 'p> {
         schema_refs.add_schemas_of(record);
         let file = ReplayedRowsFile::new(self.arguments.target.chosen.state_dir(), pipeline);
         if let Err(error) = file.add_rows(&sink, [RowDigest(row.to_owned())], [schema_refs.0.as_slice()]) {
-            complain!("warning: {}", tailpost_core::report::error_text::error_chain(&error));
+            complain!("warning: {}", error.diagnosis().line());
         }
     }
 
-    fn count_and_print_failure(&mut self, id: DeadLetterId, why: &str) -> Result<(), DlqError> {
+    fn count_and_print_failure(&mut self, id: DeadLetterId, why: &Diagnosis) -> Result<(), DlqError> {
         self.counts.failed += 1;
         let outcome = if self.arguments.dry_run { "would fail" } else { "failed" };
-        self.print_progress(format!("{id}\t{outcome}: {why}\n"))
+        self.print_progress(format!("{id}\t{outcome}: {}\n", why.line()))
     }
 
     /// Fails if the operator has asked for this dead letter by its ID.
-    fn leave_out_dead_letter(&mut self, id: DeadLetterId, why: String) -> Result<(), DlqError> {
+    fn leave_out_dead_letter(&mut self, id: DeadLetterId, why: Diagnosis) -> Result<(), DlqError> {
         if self.arguments.id.is_some() {
             return Err(DlqError::NotToBeSent { id, why });
         }
         self.counts.left_out += 1;
-        self.print_progress(format!("{id}\tleft out: {why}\n"))
+        self.print_progress(format!("{id}\tleft out: {}\n", why.line()))
     }
 
     fn print_progress(&self, text: String) -> Result<(), DlqError> {
@@ -582,8 +598,10 @@ async fn select_dead_letters(
     }
     if letters.is_empty() && !arguments.filter.is_empty() {
         complain!(
-            "warning: the filters select no dead letter to send; a masked field is stored with its mask. Remedy: take \
-             the ID from `tailpost dlq list`"
+            "{}",
+            diagnosis!("warning: the filters select no dead letter to send; a masked field is stored with its mask")
+                .with_remedy("take the ID from `tailpost dlq list`")
+                .line()
         );
     }
     Ok(letters)
@@ -605,7 +623,7 @@ fn add_replay_headers(record: &mut Record, letter: &StoredDeadLetter, set: &[(St
 }
 
 /// The dispatch record of a replayed dead letter. It counts as a repeat of the delivery that failed.
-fn replay_audit_entry(letter: &StoredDeadLetter, record: &Record, why: Option<String>) -> AuditEntry {
+fn replay_audit_entry(letter: &StoredDeadLetter, record: &Record, why: Option<Diagnosis>) -> AuditEntry {
     AuditEntry {
         metadata: record
             .metadata
@@ -619,7 +637,7 @@ fn replay_audit_entry(letter: &StoredDeadLetter, record: &Record, why: Option<St
             Some(_) => AuditOutcome::Failed,
         },
         attempts: letter.attempts + 1,
-        last_error: why,
+        last_error: why.as_ref().map(Diagnosis::line),
         repeated: true,
         time: SystemTime::now(),
         context: ParentSpan::from_record(record).map(|parent| parent.context),
@@ -657,7 +675,7 @@ async fn store_replay_outcome(
     let Some(marker) = marker_for_topic(stored, id, now, &outcome) else {
         return Ok(stored.store.record_replay_outcome(id, now, &outcome).await?);
     };
-    let unmarked = |why: String| DlqError::Mark {
+    let unmarked = |why: Diagnosis| DlqError::Mark {
         id,
         topic: marker.topic.to_string(),
         why,
@@ -669,11 +687,11 @@ async fn store_replay_outcome(
     match delivery {
         Ok(ReplayDelivery::Acked) => Ok(()),
         Ok(ReplayDelivery::Refused(error)) => Err(unmarked(error.text)),
-        Ok(ReplayDelivery::NoAnswer) => Err(unmarked(format!(
+        Ok(ReplayDelivery::NoAnswer) => Err(unmarked(diagnosis!(
             "Kafka did not answer within {} s",
             time_limit.as_secs()
         ))),
-        Err(error) => Err(unmarked(tailpost_core::report::error_text::error_chain(&error))),
+        Err(error) => Err(unmarked(error.diagnosis())),
     }
 }
 

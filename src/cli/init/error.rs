@@ -5,49 +5,44 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use tailpost_config::dsn::DsnError;
+use tailpost_core::report::{Diagnosis, Failure};
 use tailpost_learn::mapping::MappingError;
 use tailpost_source::SourceError;
 
 use crate::cli::shared::new_file::NewFileError;
 use crate::cli::{BAD_CONFIG, FAILURE};
 
-#[derive(Debug, thiserror::Error)]
+#[derive(Debug, thiserror::Error, Failure)]
 pub(super) enum InitError {
-    #[error("{0}")]
-    Usage(String),
+    #[error("{}", .0.cause())]
+    Usage(Diagnosis),
     #[error("the DSN is invalid: {}", .0.iter().map(ToString::to_string).collect::<Vec<_>>().join("; "))]
     Dsn(Vec<DsnError>),
     #[error(transparent)]
     Source(#[from] SourceError),
-    #[error("{problem}. Remedy: add {flags}")]
+    #[error("{problem}")]
+    #[remedy("add {flags}")]
     Unanswered { problem: String, flags: String },
-    #[error(
-        "the server hides the tables that the DSN's user may not read. Remedy: do the steps above, and run this command \
-         again. With --table, the SQL grants only that table"
-    )]
+    #[error("the server hides the tables that the DSN's user may not read")]
+    #[remedy("do the steps above, and run this command again. With --table, the SQL grants only that table")]
     Hidden,
-    #[error(
-        "no table that the DSN's user may read looks like an outbox, and the server hides all others. Remedy: name the outbox \
-         with --table; or do the steps above, and run this command again"
-    )]
+    #[error("no table that the DSN's user may read looks like an outbox, and the server hides all others")]
+    #[remedy("name the outbox with --table; or do the steps above, and run this command again")]
     NoVisibleOutbox,
-    #[error("{0}; or run the SQL, and then this command again, so that it can read the rows")]
+    #[error("{0}")]
+    #[remedy("or run the SQL, and then this command again, so that it can read the rows")]
     UnansweredWithoutRows(Box<Self>),
-    #[error(
-        "the DSN names no database, and its user sees no outbox. Remedy: add the application's database to the DSN"
-    )]
+    #[error("the DSN names no database, and its user sees no outbox")]
+    #[remedy("add the application's database to the DSN")]
     NoDatabase,
-    #[error(
-        "the database has no table `{name}`; a view or a partition does not count. Remedy: correct --table, or \
-         leave it out"
-    )]
+    #[error("the database has no table `{name}`; a view or a partition does not count")]
+    #[remedy("correct --table, or leave it out")]
     NoSuchTable { name: String },
-    #[error(
-        "neither `{name}` nor the oplog has a document that shows the outbox's fields. Remedy: let the application write one \
-         event. Or add --new-outbox for the usual fields"
-    )]
+    #[error("neither `{name}` nor the oplog has a document that shows the outbox's fields")]
+    #[remedy("let the application write one event. Or add --new-outbox for the usual fields")]
     NoDocuments { name: String },
     #[error("cannot write {}", path.display())]
+    #[remedy("give --sql another name")]
     Write { path: PathBuf, source: io::Error },
     #[error(transparent)]
     Mapping(#[from] MappingError),

@@ -1,15 +1,13 @@
 //! Reads the rows and the records from which `init` learns. It writes nothing to Kafka, and joins no group.
 
+use jiff::Timestamp;
 use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-
-use jiff::Timestamp;
 use tailpost_config::{KafkaConfig, Pipeline};
 use tailpost_core::event::ChangeEvent;
 use tailpost_core::position::{EventPosition, RowIdentity};
-use tailpost_core::report::diagnosis::Diagnosis;
-use tailpost_core::report::error_text::error_chain;
+use tailpost_core::report::Failure;
 use tailpost_learn::sample::PollerSample;
 use tailpost_learn::waiting::Selection;
 use tailpost_readers::comparison::sent_records::{
@@ -173,6 +171,6 @@ fn identify(row: &ChangeEvent) -> Option<RowIdentity> {
     }
 }
 
-fn cause_of(error: &(dyn std::error::Error + 'static)) -> String {
-    Diagnosis::from_message(error_chain(error)).cause
+fn cause_of(error: &impl Failure) -> String {
+    error.diagnosis().cause().to_owned()
 }

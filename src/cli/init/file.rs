@@ -6,6 +6,7 @@ use std::path::Path;
 use tailpost_config as config;
 use tailpost_config::{OutboxTable, Pipeline, Severity};
 use tailpost_convert::yaml::{YamlMapping, YamlNode};
+use tailpost_core::report::diagnosis;
 use tailpost_core::row::NameCase;
 use tailpost_learn::field::ColumnChoice;
 use tailpost_learn::placeholder::{format_placeholder, text_node_with_dollars_escaped};
@@ -121,7 +122,7 @@ impl PipelineFileDraft {
                     .iter()
                     .map(|found| format!("{}: {}", found.path, found.problem))
                     .collect();
-                Err(InitError::Usage(format!(
+                Err(InitError::Usage(diagnosis!(
                     "the options give an invalid pipeline file: {}",
                     violations.join("; ")
                 )))

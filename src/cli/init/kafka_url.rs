@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use percent_encoding::percent_decode_str;
 use tailpost_convert::yaml::{YamlMapping, YamlNode};
+use tailpost_core::report::diagnosis;
 use tailpost_learn::placeholder::{format_placeholder, text_node_with_dollars_escaped};
 
 use super::error::InitError;
@@ -33,7 +34,7 @@ impl<'a> KafkaUrl<'a> {
     pub(super) fn parse(address: &'a str) -> Result<Self, InitError> {
         let refuse = || {
             let names = OPTIONS.join(", ");
-            InitError::Usage(format!(
+            InitError::Usage(diagnosis!(
                 "--to has an unknown or repeated option: expected ?NAME=VALUE&..., with the names {names}"
             ))
         };
@@ -163,5 +164,5 @@ fn decode(text: &str) -> String {
 }
 
 fn usage(problem: &str) -> InitError {
-    InitError::Usage(format!("in --to, {problem}"))
+    InitError::Usage(diagnosis!("in --to, {problem}"))
 }

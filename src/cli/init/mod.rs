@@ -20,20 +20,21 @@ mod topic;
 mod variable;
 mod warnings;
 
-use std::path::PathBuf;
-use std::process::ExitCode;
-
+use super::shared::new_file::{DRAFT_LINE, write_new_file};
+use super::shared::output::print_and_return_exit_code;
 use clap::Args;
 use clap::builder::PossibleValuesParser;
 use dialogue::UserDialogue;
 use error::InitError;
 use evidence::TopicEvidence;
 use file::PipelineFileDraft;
+use std::path::PathBuf;
+use std::process::ExitCode;
 use switch::{PolledOutbox, PollerSwitch};
 use table_choice::TableChoice;
 use tailpost_config::dsn::DatabaseDsn;
 use tailpost_config::{ProcessEnvironment, SinkConfig, TableLayout};
-use tailpost_core::report::error_text::error_chain;
+use tailpost_core::report::{Failure, diagnosis};
 use tailpost_factories::sources;
 use tailpost_learn::field::{ColumnChoice, NONE};
 use tailpost_learn::records::{warn_of_listed_topics, warn_of_refused_rows};
@@ -43,9 +44,6 @@ use tailpost_source::contract::DatabaseDiscovery;
 use tailpost_source::discovery::{FoundTable, NewOutbox, OutboxPlan, ServerSetup};
 use target::{SinkTarget, SinkType};
 use variable::SecretVariable;
-
-use super::shared::new_file::{DRAFT_LINE, write_new_file};
-use super::shared::output::print_and_return_exit_code;
 
 pub(super) const EXAMPLE: &str = "Example:\n  tailpost init \"$POSTGRES_DSN\" --to kafka://localhost:9092 --sql \
     setup.sql > orders.yaml\n\nExit codes: 0 the file was written; 1 an answer or a privilege is missing, or the database cannot be \
@@ -121,7 +119,10 @@ pub(super) fn run(arguments: &InitArguments) -> ExitCode {
     runtime
         .block_on(Box::pin(generate_pipeline_file_and_sql(arguments)))
         .unwrap_or_else(|error| {
-            complain!("error: {}", dialogue::blank_out_control_chars(&error_chain(&error)));
+            complain!(
+                "error: {}",
+                dialogue::blank_out_control_chars(&error.diagnosis().line())
+            );
             error.exit_code()
         })
 }
@@ -286,7 +287,8 @@ async fn plan_switch(
 ) -> Result<(), InitError> {
     table
         .warning
-        .inspect(|text| dialogue.add_warning(format!("In the samples, {text}.")));
+        .as_ref()
+        .inspect(|text| dialogue.add_warning(diagnosis!("In the samples, {text}").line() + "."));
     let Some(names) = &draft.processor.unsent_columns else {
         return Ok(());
     };
@@ -386,7 +388,7 @@ async fn find_outbox_table(
         (None, Some(name)) => Err(InitError::NoSuchTable { name }),
         (None, None) if arguments.backfill.is_some() || arguments.layout.is_some() || !arguments.columns.is_empty() => {
             Err(InitError::Usage(
-                "no table looks like an outbox. Remedy: name the table with --table".to_owned(),
+                diagnosis!("no table looks like an outbox").with_remedy("name the table with --table"),
             ))
         }
         (None, None) => {

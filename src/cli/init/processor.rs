@@ -3,6 +3,7 @@
 use tailpost_config::TableLayout;
 use tailpost_config::pipeline::FieldForm;
 use tailpost_convert::yaml::{YamlMapping, YamlNode};
+use tailpost_core::report::diagnosis;
 use tailpost_core::row::Table;
 use tailpost_learn::field::{ColumnChoice, EventField, matches_any_ignoring_affixes};
 use tailpost_learn::mapping::ColumnMapping;
@@ -98,9 +99,9 @@ fn choose_table_layout(
     if table.has_documents {
         const CAUSE: &str = "tailpost unpacks a library's outbox only in an SQL database";
         if arguments.layout.as_ref().is_some_and(|wanted| wanted != super::NONE) {
-            return Err(InitError::Usage(format!(
-                "{CAUSE}. Remedy: name the fields with --column instead of --layout"
-            )));
+            return Err(InitError::Usage(
+                diagnosis!("{CAUSE}").with_remedy("name the fields with --column instead of --layout"),
+            ));
         }
         if let Some(layout) = recognize_library_layout(table) {
             dialogue.add_warning(format!(
@@ -115,7 +116,7 @@ fn choose_table_layout(
         return Ok(recognize_library_layout(table).filter(|_| arguments.columns.is_empty()));
     };
     match TableLayout::NAMED.into_iter().find(|(name, _)| name == wanted) {
-        Some((_, layout)) if !has_columns(table, layout.required_columns()) => Err(InitError::Usage(format!(
+        Some((_, layout)) if !has_columns(table, layout.required_columns()) => Err(InitError::Usage(diagnosis!(
             "`{}` does not fit --layout {wanted}: expected the columns {}",
             table.full_name(),
             quoted_list(layout.required_columns())

@@ -1,17 +1,16 @@
 //! Prints the notes, the administrator's SQL and the next steps on stderr, and builds the document of `--json`.
 
-use std::fs::{self, File};
-use std::io::{self, Read};
-use std::path::Path;
-
-use serde_json::{Value, json};
-use tailpost_core::report::shell::quote_for_shell;
-use tailpost_source::discovery::{FirstStart, ServerSetup};
-
 use super::dialogue::{UserDialogue, blank_out_control_chars};
 use super::error::InitError;
 use super::file::PipelineFileDraft;
 use super::target::SinkType;
+use serde_json::{Value, json};
+use std::fs::{self, File};
+use std::io::{self, Read};
+use std::path::Path;
+use tailpost_core::report::Diagnosis;
+use tailpost_core::report::shell::quote_for_shell;
+use tailpost_source::discovery::{FirstStart, ServerSetup};
 
 /// The beginning of the SQL. Only a file that begins with it is overwritten.
 const ORIGIN: &str = "-- From `tailpost init`.";
@@ -50,7 +49,7 @@ pub(super) fn print_database_setup_steps(setup: &ServerSetup, file: Option<&Path
     setup
         .other_steps
         .iter()
-        .for_each(|step| complain!("To do: {}", blank_out_control_chars(step)));
+        .for_each(|step| complain!("To do: {}", blank_out_control_chars(&step.line())));
 }
 
 fn format_sql_script(setup: &ServerSetup) -> String {
@@ -76,8 +75,9 @@ pub(super) fn save_setup_sql(setup: &ServerSetup, path: Option<&Path>) -> Result
             File::open(path)?.take(ORIGIN.len() as u64).read_to_end(&mut start)?;
         }
         if !ORIGIN.as_bytes().starts_with(start.trim_ascii_end()) {
-            return Err(io::Error::other(
-                "the file has other content. Remedy: give --sql another name",
+            return Err(io::Error::new(
+                io::ErrorKind::AlreadyExists,
+                "the file has other content",
             ));
         }
         fs::write(path, [ORIGIN, HOW_TO_RUN, ABOUT_THE_FILE, &setup.script].concat())
@@ -137,7 +137,7 @@ pub(super) fn json_report(
     dialogue: &UserDialogue,
 ) -> Value {
     let mut steps = setup.other_steps.clone();
-    steps.extend(draft.target.describe_required_setup().map(String::from));
+    steps.extend(draft.target.describe_required_setup().map(Diagnosis::from));
     json!({
         "pipeline": draft.name,
         "file": file_text,

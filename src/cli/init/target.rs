@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use tailpost_convert::yaml::{YamlMapping, YamlNode};
+use tailpost_core::report::diagnosis;
 use tailpost_learn::placeholder::text_node_with_dollars_escaped;
 
 use super::error::InitError;
@@ -84,7 +85,7 @@ impl SinkTarget {
                 _ => None,
             },
         };
-        target.ok_or_else(|| InitError::Usage(format!("--to names no target: expected {FORMS}")))
+        target.ok_or_else(|| InitError::Usage(diagnosis!("--to names no target: expected {FORMS}")))
     }
 
     fn new(kind: SinkType) -> Self {
@@ -174,13 +175,11 @@ impl SinkTarget {
     ) -> Result<Self, InitError> {
         if topic.is_some() && (self.topic.is_some() || self.kind == SinkType::Http) {
             return Err(InitError::Usage(
-                "--topic has no effect, because --to names the whole destination: remove it".to_owned(),
+                "--topic has no effect, because --to names the whole destination: remove it".into(),
             ));
         }
         if exchange.is_some() && self.kind != SinkType::Rabbitmq {
-            return Err(InitError::Usage(
-                "--exchange is only for RabbitMQ: remove it".to_owned(),
-            ));
+            return Err(InitError::Usage("--exchange is only for RabbitMQ: remove it".into()));
         }
         self.topic = self.topic.or(topic.map(str::to_owned));
         if let Some(list) = self
@@ -194,7 +193,7 @@ impl SinkTarget {
                 .any(|name| name.is_empty() || !name.chars().all(is_valid_topic_char))
             {
                 return Err(InitError::Usage(
-                    "a list of topics takes only whole names, as in --topic orders,payments".to_owned(),
+                    "a list of topics takes only whole names, as in --topic orders,payments".into(),
                 ));
             }
             self.listed_topics = Vec::from_iter(names.into_iter().map(str::to_owned));

@@ -1,19 +1,17 @@
 //! Reads and replaces a pipeline's checkpoint for the `tailpost position` commands.
 
+use super::error::PositionError;
+use super::{CheckpointArguments, StoreKind};
 use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-
 use tailpost_config::{CheckpointTopic, Pipeline};
 use tailpost_core::position::Position;
-use tailpost_core::report::error_text::error_chain;
+use tailpost_core::report::{Diagnosis, Failure};
 use tailpost_stores::checkpoints::file::FileStore;
 use tailpost_stores::checkpoints::kafka::WrittenBy;
 use tailpost_stores::checkpoints::{CheckpointError, CheckpointLocation, CheckpointOwner, CheckpointStore, Document};
 use tailpost_stores::state_files::StateFileKind;
-
-use super::error::PositionError;
-use super::{CheckpointArguments, StoreKind};
 
 /// A pipeline and the checkpoint store to use: the store in the pipeline file, unless `--store` names another.
 pub(super) struct PipelineCheckpoint<'p> {
@@ -143,7 +141,7 @@ pub(super) enum SavedCheckpoint {
     Nothing,
     Position(Box<Position>),
     /// A checkpoint exists but cannot be read. Holds the reason.
-    Unreadable(String),
+    Unreadable(Diagnosis),
 }
 
 impl SavedCheckpoint {
@@ -152,7 +150,7 @@ impl SavedCheckpoint {
         match store.load().await {
             Ok(None) => Ok(Self::Nothing),
             Ok(Some(position)) => Ok(Self::Position(Box::new(position))),
-            Err(error) if error.is_content_error() => Ok(Self::Unreadable(error_chain(&error))),
+            Err(error) if error.is_content_error() => Ok(Self::Unreadable(error.diagnosis())),
             Err(error) => Err(error),
         }
     }
@@ -182,7 +180,7 @@ impl fmt::Display for SavedCheckpoint {
         match self {
             Self::Nothing => f.write_str("none"),
             Self::Position(position) => position.fmt(f),
-            Self::Unreadable(reason) => write!(f, "an unreadable checkpoint ({reason})"),
+            Self::Unreadable(reason) => write!(f, "an unreadable checkpoint ({})", reason.cause()),
         }
     }
 }

@@ -2,10 +2,11 @@
 
 use std::io;
 
+use tailpost_core::report::Failure;
 use tailpost_source::contract::GivenPositionError;
 use tailpost_stores::checkpoints::{CheckpointError, DocumentError};
 
-#[derive(Debug, thiserror::Error)]
+#[derive(Debug, thiserror::Error, Failure)]
 pub(super) enum PositionError {
     #[error(transparent)]
     Checkpoint(#[from] CheckpointError),

@@ -1,25 +1,23 @@
 //! `tailpost alert check`: compares a running process's status with limits and reports alerts, for cron and CI.
 
-use std::path::PathBuf;
-use std::process::ExitCode;
-use std::time::Duration;
-
+use super::client::{self, ClientError, ServerArguments, TailpostApiClient};
+use crate::cli::shared::output;
+use crate::cli::shared::pipeline_choice::RunningPipelineArguments;
 use clap::{Args, Subcommand};
 use reqwest::Url;
 use secrecy::{ExposeSecret, SecretString};
 use serde_json::json;
+use std::path::PathBuf;
+use std::process::ExitCode;
+use std::time::Duration;
 use tailpost_config::alerts::limits::{AlertLimit, AlertOverrides};
 use tailpost_config::syntax::quantity;
 use tailpost_config::syntax::quantity::{parse_duration, parse_size};
 use tailpost_config::syntax::url::{PORT_AS_HOST, host_is_port_number, parse_url};
 use tailpost_config::{AlertFile, ProcessEnvironment, load_alerts};
-use tailpost_core::report::error_text::error_chain;
+use tailpost_core::report::Failure;
 use tailpost_observe::alerts;
 use tailpost_observe::alerts::{Alert, AlertKind, AlertThresholds};
-
-use super::client::{self, ClientError, ServerArguments, TailpostApiClient};
-use crate::cli::shared::output;
-use crate::cli::shared::pipeline_choice::RunningPipelineArguments;
 
 /// The exit code when there are alerts and `--fail-on-alert` is given.
 const ALERTS: u8 = 3;
@@ -157,7 +155,7 @@ pub(crate) fn run(arguments: AlertArguments) -> ExitCode {
     let client = match TailpostApiClient::new(arguments.server.http.clone()) {
         Ok(client) => client,
         Err(error) => {
-            complain!("error: {}", error_chain(&error));
+            complain!("error: {}", error.diagnosis().line());
             return ExitCode::from(crate::cli::FAILURE);
         }
     };
@@ -181,7 +179,7 @@ pub(crate) fn run(arguments: AlertArguments) -> ExitCode {
         Err(code) => return code,
     };
     if let Err(error) = &told {
-        complain!("error: {}", error_chain(error));
+        complain!("error: {}", error.diagnosis().line());
     }
     match (told, alerts.is_empty()) {
         (_, false) if arguments.fail_on_alert => ExitCode::from(ALERTS),
@@ -196,13 +194,13 @@ async fn fetch_alerts(client: &TailpostApiClient, names: &[String], thresholds: 
         Err(error) => vec![Alert {
             alert: AlertKind::Unreachable,
             pipeline: None,
-            text: error_chain(&error),
+            text: error.diagnosis(),
         }],
     }
 }
 
 /// Why the alerts could not be sent to the webhook. The messages omit the URL, because it can be a secret.
-#[derive(Debug, thiserror::Error)]
+#[derive(Debug, thiserror::Error, Failure)]
 enum AlertWebhookError {
     #[error(transparent)]
     Client(#[from] ClientError),
@@ -236,9 +234,8 @@ async fn post_alerts(url: Url, alerts: &[Alert]) -> Result<(), AlertWebhookError
 
 #[cfg(test)]
 mod tests {
-    use std::path::Path;
-
     use clap::Parser;
+    use std::path::Path;
 
     use super::*;
 

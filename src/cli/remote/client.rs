@@ -11,6 +11,7 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 use tailpost_clients::http;
 use tailpost_config::syntax::url::{PORT_AS_HOST, host_is_port_number};
+use tailpost_core::report::Failure;
 use tailpost_observe::give_up::{GiveUp, GivenUp};
 use tailpost_observe::http::{Paused, REQUEST_HEADER};
 use tailpost_observe::pipeline_registry::ReloadReport;
@@ -79,32 +80,26 @@ impl TailpostApiUrl {
 }
 
 /// Why a request to a running tailpost process failed.
-#[derive(Debug, thiserror::Error)]
+#[derive(Debug, thiserror::Error, Failure)]
 pub(crate) enum ClientError {
     #[error("cannot create the HTTP client")]
     SetUp(#[source] reqwest::Error),
-    #[error(
-        "no answer from {url}. Remedy: check that `tailpost run` is running, and pass its address with --http \
-         ({cause})"
-    )]
+    #[error("no answer from {url}")]
+    #[remedy("check that `tailpost run` is running, and pass its address with --http ({cause})")]
     Unreachable { url: Url, cause: String },
     #[error("{url} answered {code}: {text}")]
     Refused { url: Url, code: u16, text: String },
     #[error("the process runs no pipeline `{name}`; its pipelines are: {}", if known.is_empty() { "none" } else { known })]
     UnknownPipeline { name: String, known: String },
-    #[error(
-        "the server at {url} is not tailpost, or is another version of tailpost. Remedy: pass the correct address \
-         with --http"
-    )]
+    #[error("the server at {url} is not tailpost, or is another version of tailpost")]
+    #[remedy("pass the correct address with --http")]
     Answer {
         url: Url,
         #[source]
         source: reqwest::Error,
     },
-    #[error(
-        "the server at {url} is not tailpost, or is another version of tailpost. Remedy: pass the correct address \
-         with --http"
-    )]
+    #[error("the server at {url} is not tailpost, or is another version of tailpost")]
+    #[remedy("pass the correct address with --http")]
     Report {
         url: Url,
         #[source]

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tailpost_config::{DeadLetterStorage, LoadedPipeline};
+use tailpost_core::report::Failure;
 use tailpost_core::status::{PipelineStatus, PlannedGiveUp, State};
 use tailpost_observe::give_up::{GiveUp, GivenUp};
 use tailpost_relay::supervisor;
@@ -21,25 +22,28 @@ use crate::cli::shared::signals::stop_on_signals;
 
 const STATE_POLL: Duration = Duration::from_millis(50);
 
-#[derive(Debug, thiserror::Error)]
+#[derive(Debug, thiserror::Error, Failure)]
 pub(super) enum StoppedGiveUpError {
-    #[error("the pipeline has no checkpoint, so no event waits there. Remedy: check --state-dir")]
+    #[error("the pipeline has no checkpoint, so no event waits there")]
+    #[remedy("check --state-dir")]
     NoCheckpoint,
-    #[error(
-        "the pipeline has not run with this state folder, so it would not find the dead letter there. Remedy: check \
-         --state-dir, or set `spec.dead_letter` to a store on a server"
-    )]
+    #[error("the pipeline has not run with this state folder, so it would not find the dead letter there")]
+    #[remedy("check --state-dir, or set `spec.dead_letter` to a store on a server")]
     OtherStateFolder,
-    #[error("another instance is running the pipeline. Remedy: stop it, or give the event up without --stopped")]
+    #[error("another instance is running the pipeline")]
+    #[remedy("stop it, or give the event up without --stopped")]
     Running,
-    #[error("with `exactly_once`, the event cannot go into a file. Remedy: set `spec.dead_letter`")]
+    #[error("with `exactly_once`, the event cannot go into a file")]
+    #[remedy("set `spec.dead_letter`")]
     NoTransactionalStore,
-    #[error(
-        "the pipeline did not come to an event at `{0}`. Remedy: mend any fault above, and give the position from the \
-         latest halt. `tailpost dlq list` shows the events that are given up already"
+    #[error("the pipeline did not come to an event at `{0}`")]
+    #[remedy(
+        "mend any fault above, and give the position from the latest halt. `tailpost dlq list` shows the events that \
+         are given up already"
     )]
     NotReached(String),
-    #[error("the checkpoint is still before the event. Remedy: mend the fault above, and run the command again")]
+    #[error("the checkpoint is still before the event")]
+    #[remedy("mend the fault above, and run the command again")]
     NotSaved,
     #[error("the event was passed without a dead letter, because the pipeline file skips it")]
     Skipped,

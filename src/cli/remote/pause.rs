@@ -1,14 +1,12 @@
 //! `tailpost pause` and `tailpost resume`: pause and resume the pipelines of a running process.
 
-use std::process::ExitCode;
-
-use clap::Args;
-use serde_json::json;
-use tailpost_core::report::error_text::error_chain;
-
 use super::client::{self, ClientError, ServerArguments, TailpostApiClient, TokenArgument};
 use crate::cli::shared::output;
 use crate::cli::shared::pipeline_choice::RunningPipelineArguments;
+use clap::Args;
+use serde_json::json;
+use std::process::ExitCode;
+use tailpost_core::report::Failure;
 
 #[derive(Debug, Args)]
 pub(crate) struct PauseArguments {
@@ -65,6 +63,6 @@ pub(crate) fn run(arguments: &PauseArguments, hold: PauseAction) -> ExitCode {
 }
 
 fn report_failure(error: &ClientError) -> ExitCode {
-    complain!("error: {}", error_chain(error));
+    complain!("error: {}", error.diagnosis().line());
     ExitCode::from(crate::cli::FAILURE)
 }

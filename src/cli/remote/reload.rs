@@ -1,13 +1,11 @@
 //! `tailpost reload`: does what SIGHUP does, for an image without a shell.
 
-use std::process::ExitCode;
-
-use clap::Args;
-use serde_json::json;
-use tailpost_core::report::error_text::error_chain;
-
 use super::client::{self, ServerArguments, TailpostApiClient, TokenArgument};
 use crate::cli::shared::output;
+use clap::Args;
+use serde_json::json;
+use std::process::ExitCode;
+use tailpost_core::report::Failure;
 
 #[derive(Debug, Args)]
 pub(crate) struct ReloadArguments {
@@ -25,7 +23,7 @@ pub(crate) fn run(arguments: ReloadArguments) -> ExitCode {
     let report = match client::block_on(async { TailpostApiClient::new(arguments.server.http)?.reload(token).await }) {
         Ok(Ok(report)) => report,
         Ok(Err(error)) => {
-            complain!("error: {}", error_chain(&error));
+            complain!("error: {}", error.diagnosis().line());
             return ExitCode::from(crate::cli::FAILURE);
         }
         Err(code) => return code,

@@ -1,19 +1,17 @@
 //! `tailpost status`: shows the state of the pipelines in a running process.
 
-use std::io::{self, IsTerminal as _};
-use std::process::ExitCode;
-
-use clap::Args;
-use secrecy::SecretString;
-use tailpost_clients::kafka::group::GroupName;
-use tailpost_core::report::error_text::error_chain;
-use tailpost_observe::report::{PipelineReport, Report};
-use tailpost_observe::text;
-use tailpost_observe::text_table::{HEADINGS, PROBLEM_COLUMN, STATE_COLUMN, health_level, pipeline_table_row};
-
 use super::client::{self, ServerArguments, TailpostApiClient};
 use crate::cli::shared::output;
 use crate::cli::shared::pipeline_choice::RunningPipelineArguments;
+use clap::Args;
+use secrecy::SecretString;
+use std::io::{self, IsTerminal as _};
+use std::process::ExitCode;
+use tailpost_clients::kafka::group::GroupName;
+use tailpost_core::report::Failure;
+use tailpost_observe::report::{PipelineReport, Report};
+use tailpost_observe::text;
+use tailpost_observe::text_table::{HEADINGS, PROBLEM_COLUMN, STATE_COLUMN, health_level, pipeline_table_row};
 
 #[derive(Debug, Args)]
 pub(crate) struct StatusArguments {
@@ -61,7 +59,7 @@ pub(crate) fn run(arguments: StatusArguments) -> ExitCode {
         Ok(Ok(Some(answer))) => answer,
         Ok(Ok(None)) => return crate::cli::SUCCESS,
         Ok(Err(error)) => {
-            complain!("error: {}", error_chain(&error));
+            complain!("error: {}", error.diagnosis().line());
             return ExitCode::from(crate::cli::FAILURE);
         }
         Err(code) => return code,
@@ -106,14 +104,7 @@ fn colour_by_health(text: &str, pipeline: Option<&PipelineReport>) -> String {
 }
 
 fn render_details(report: &Report) -> String {
-    let paint_headline = |line: &str| {
-        let name = line.split(": ").next();
-        colour_by_health(
-            line,
-            report.pipelines.iter().find(|pipeline| name == Some(&pipeline.name)),
-        ) + "\n"
-    };
-    text::render(report).lines().map(paint_headline).collect()
+    text::render(report, |headline, pipeline| colour_by_health(headline, Some(pipeline)))
 }
 
 fn render_table(report: &Report) -> String {

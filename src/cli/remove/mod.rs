@@ -4,12 +4,11 @@ mod obstacle;
 mod plan;
 mod report;
 
-use std::process::ExitCode;
-
 use clap::Args;
 use plan::RemovalPlan;
+use std::process::ExitCode;
 use tailpost_clients::kafka::group::GroupName;
-use tailpost_core::report::error_text::error_chain;
+use tailpost_core::report::Failure;
 use tailpost_observe::logs::{self, LogFormat};
 
 use super::shared::pipeline_choice::OnePipelineArguments;
@@ -51,7 +50,7 @@ pub(super) fn run(arguments: &RemoveArguments) -> ExitCode {
             Err(error) => {
                 complain!(
                     "error: cannot tell what belongs to the pipeline, so nothing was removed: {}",
-                    error_chain(&error)
+                    error.diagnosis().line()
                 );
                 return ExitCode::from(super::FAILURE);
             }

@@ -1,65 +1,54 @@
 //! The reasons why `tailpost remove` refuses, each with its remedy.
 
-use tailpost_core::report::diagnosis::Diagnosis;
+use tailpost_core::report::{Diagnosis, Failure};
 
-#[derive(Debug, thiserror::Error)]
+#[derive(Debug, thiserror::Error, Failure)]
 pub(super) enum RemovalObstacle {
-    #[error(
-        "the pipeline is running: {0}. Remedy: stop all its instances, or move its file out of their folder and reload"
-    )]
+    #[error("the pipeline is running: {0}")]
+    #[remedy("stop all its instances, or move its file out of their folder and reload")]
     Running(String),
-    #[error(
-        "events wait in the log: {count}. Remedy: send them with `{run} --once --http off`. With --force they are lost"
-    )]
+    #[error("events wait in the log: {count}")]
+    #[remedy("send them with `{run} --once --http off`. With --force they are lost")]
     WaitingEvents { count: String, run: String },
-    #[error(
-        "dead letters wait for a replay: {count}. Remedy: send them with `{replay} --all`, and purge those that \
-         `tailpost replay` has sent. With --force they are lost"
+    #[error("dead letters wait for a replay: {count}")]
+    #[remedy(
+        "send them with `{replay} --all`, and purge those that `tailpost replay` has sent. With --force they are lost"
     )]
     OpenDeadLetters { count: u64, replay: String },
-    #[error(
-        "the backfill is not complete. Remedy: let the pipeline finish it. With --force the other rows are not sent"
-    )]
+    #[error("the backfill is not complete")]
+    #[remedy("let the pipeline finish it. With --force the other rows are not sent")]
     InBackfill,
-    #[error(
-        "the clean-up keeps rows without a note of their delivery: {count}. Remedy: send them \
-         with `{replay} --kept`. If another replay has sent them, or to leave them unsent, add --accept-gap"
+    #[error("the clean-up keeps rows without a note of their delivery: {count}")]
+    #[remedy(
+        "send them with `{replay} --kept`. If another replay has sent them, or to leave them unsent, add --accept-gap"
     )]
     KeptRows { count: u64, replay: String },
-    #[error(
-        "the events of an earlier gap may be unsent. Remedy: find them with {commands}. Once \
-         they are sent, or to leave them unsent, add --accept-gap"
-    )]
+    #[error("the events of an earlier gap may be unsent")]
+    #[remedy("find them with {commands}. Once they are sent, or to leave them unsent, add --accept-gap")]
     EarlierGap { commands: String },
-    #[error(
-        "sink `{sink}` is not required, so it may have missed events. Remedy: send those of its outages with `{replay} \
-         --sink {sink} --since TIME`. Once they are sent, or to leave them unsent, add --accept-gap"
+    #[error("sink `{sink}` is not required, so it may have missed events")]
+    #[remedy(
+        "send those of its outages with `{replay} --sink {sink} --since TIME`. Once they are sent, or to leave them \
+         unsent, add --accept-gap"
     )]
     OptionalSink { sink: String, replay: String },
-    #[error(
-        "no checkpoint shows that the pipeline has sent all its events. Remedy: check --state-dir. If the state is lost, run \
-         the pipeline once. After an earlier `remove`, add --force"
-    )]
+    #[error("no checkpoint shows that the pipeline has sent all its events")]
+    #[remedy("check --state-dir. If the state is lost, run the pipeline once. After an earlier `remove`, add --force")]
     NoCheckpoint,
-    #[error(
-        "the pipeline has not run with this state folder, so dead letters may wait in another. Remedy: check --state-dir. \
-         If it has no lasting folder, run it once with this one"
-    )]
+    #[error("the pipeline has not run with this state folder, so dead letters may wait in another")]
+    #[remedy("check --state-dir. If it has no lasting folder, run it once with this one")]
     OtherStateFolder,
-    #[error(
-        "the state belongs to `{0}`, which has a pipeline of the same name. Remedy: give that file to remove its pipeline. \
-         If this file is an unused copy, just delete it"
-    )]
+    #[error("the state belongs to `{0}`, which has a pipeline of the same name")]
+    #[remedy("give that file to remove its pipeline. If this file is an unused copy, just delete it")]
     OtherFile(String),
-    #[error("cannot tell whether {what}: {cause}. Remedy: mend that first, or take the risk with --force")]
+    #[error("cannot tell whether {what}: {cause}")]
+    #[remedy("mend that first, or take the risk with --force")]
     Unknown { what: &'static str, cause: String },
-    #[error(
-        "cannot tell whether events wait: {0}. Remedy: mend that before the next run, which may skip those events. With \
-         --force they are lost"
-    )]
+    #[error("cannot tell whether events wait: {0}")]
+    #[remedy("mend that before the next run, which may skip those events. With --force they are lost")]
     NotCaptured(String),
-    #[error("cannot remove {what}: {cause}")]
-    Failed { what: String, cause: String },
+    #[error("cannot remove {what}: {}", cause.cause())]
+    Failed { what: String, cause: Diagnosis },
 }
 
 impl RemovalObstacle {
@@ -67,10 +56,10 @@ impl RemovalObstacle {
         !matches!(self, Self::Running(_) | Self::Failed { .. })
     }
 
-    pub(super) fn could_not_check(what: &'static str, message: String) -> Self {
+    pub(super) fn could_not_check(what: &'static str, message: Diagnosis) -> Self {
         Self::Unknown {
             what,
-            cause: Diagnosis::from_message(message).cause,
+            cause: message.cause().to_owned(),
         }
     }
 }

@@ -3,10 +3,12 @@
 //! The slot goes first, because the server refuses that if a reader has come meanwhile. The checkpoint goes last, because
 //! it proves whose the other things are: a removal that fails half-way can be repeated.
 
+use super::RemoveArguments;
+use super::obstacle::RemovalObstacle;
+use crate::cli::shared::pipeline_choice::pipeline_file_of_last_run;
+use jiff::Timestamp;
 use std::collections::BTreeMap;
 use std::path::Path;
-
-use jiff::Timestamp;
 use tailpost_cleanup::KeptRowSet;
 use tailpost_clients::kafka::group::leftovers::ControlTopic;
 use tailpost_config as config;
@@ -15,10 +17,9 @@ use tailpost_config::pipeline_names::list_files_with_pipeline_names;
 use tailpost_config::{CheckpointConfig, ExistingRows, LoadedPipeline, Pipeline, ProcessEnvironment, SinkConfig};
 use tailpost_core::delivery::DeliveryError;
 use tailpost_core::position::{Position, ReaderIdentity};
-use tailpost_core::report::diagnosis::Diagnosis;
-use tailpost_core::report::error_text::error_chain;
 use tailpost_core::report::leftover::{Leftover, LeftoverKind, ReasonToKeep};
 use tailpost_core::report::shell::pipeline_arguments;
+use tailpost_core::report::{Diagnosis, Failure};
 use tailpost_factories::sources;
 use tailpost_readers::unpublished::read_batches_to_log_end;
 use tailpost_relay::supervisor::new_pipeline_status;
@@ -36,10 +37,6 @@ use tokio::task::block_in_place;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::RemoveArguments;
-use super::obstacle::RemovalObstacle;
-use crate::cli::shared::pipeline_choice::pipeline_file_of_last_run;
-
 /// The search for waiting events ends at this number.
 const MAX_COUNTED_EVENTS: usize = 10_000;
 
@@ -51,7 +48,7 @@ pub(super) enum RemovalStep {
     Store(StoreRemoval),
 }
 
-#[derive(Debug, thiserror::Error)]
+#[derive(Debug, thiserror::Error, Failure)]
 pub(super) enum RemovalSurveyError {
     #[error(transparent)]
     Checkpoint(#[from] CheckpointError),
@@ -207,7 +204,7 @@ impl<'a> RemovalPlan<'a> {
         let mut database = sources::of(&pipeline.source).find_objects_to_remove(evidence).await?;
         if let Some(risk) = database.risk.take() {
             self.obstacles
-                .push(RemovalObstacle::could_not_check("events wait", risk));
+                .push(RemovalObstacle::could_not_check("events wait", risk.into()));
         } else if let Some(saved) =
             saved.filter(|_| database.may_hold_events && database.reader.is_none() && !self.arguments.force)
         {
@@ -216,7 +213,7 @@ impl<'a> RemovalPlan<'a> {
             database = sources::of(&pipeline.source).find_objects_to_remove(evidence).await?;
             let risk = database
                 .risk
-                .map(|risk| RemovalObstacle::could_not_check("events wait", risk));
+                .map(|risk| RemovalObstacle::could_not_check("events wait", risk.into()));
             self.obstacles.extend(waiting.or(risk));
         }
         self.unchecked.extend(database.unchecked);
@@ -268,9 +265,9 @@ impl<'a> RemovalPlan<'a> {
         });
         let ended = enough.run_until_cancelled(Box::pin(reading)).await;
         let count = match ended {
-            Some(Err(error)) => return Some(RemovalObstacle::could_not_check("events wait", error_chain(&error))),
+            Some(Err(error)) => return Some(RemovalObstacle::could_not_check("events wait", error.diagnosis())),
             Some(Ok(mut not_captured)) => match not_captured.pop() {
-                Some(fault) => return Some(RemovalObstacle::NotCaptured(Diagnosis::from_message(fault).cause)),
+                Some(fault) => return Some(RemovalObstacle::NotCaptured(fault.cause().to_owned())),
                 None if count == 0 => return None,
                 None => count.to_string(),
             },
@@ -327,25 +324,25 @@ impl<'a> RemovalPlan<'a> {
         let unknown = |cause| RemovalObstacle::could_not_check("the clean-up keeps unsent rows", cause);
         let rows = match KeptRowSet::read(context.clone()).await {
             Ok(rows) => rows,
-            Err(error) => return Some(unknown(error_chain(&error))),
+            Err(error) => return Some(unknown(error.diagnosis())),
         };
         if rows.count() > 0 && !pipeline.has_same_targets_as_last_run(saved) {
             return Some(unknown(
-                "the pipeline last ran with other brokers or topics than this file has".to_owned(),
+                "the pipeline last ran with other brokers or topics than this file has".into(),
             ));
         }
         let mut sinks = match context.replayed.read_sinks() {
             Ok(sinks) => sinks,
-            Err(error) => return Some(unknown(error_chain(&error))),
+            Err(error) => return Some(unknown(error.diagnosis())),
         };
         if rows.count() > 0
             && let Err(error) = context.confirm_schemas_of_replays(&mut sinks).await
         {
-            return Some(unknown(error_chain(&error)));
+            return Some(unknown(error.diagnosis()));
         }
         let (sink, count) = match rows.count_rows_not_replayed(&context.replayed, &sinks) {
             Ok(unsent) => sinks.iter().zip(unsent.by_sink).find(|(_, count)| *count > 0)?,
-            Err(error) => return Some(unknown(error_chain(&error))),
+            Err(error) => return Some(unknown(error.diagnosis())),
         };
         let replay = format!("{} --sink {}", chosen.format_tailpost_command("replay"), sink.id);
         Some(RemovalObstacle::KeptRows { count, replay })
@@ -444,10 +441,9 @@ impl<'a> RemovalPlan<'a> {
             Ok(counts) if counts.open + counts.replayed == 0 => return,
             Ok(counts) => counts,
             Err(error) => {
-                return self.obstacles.push(RemovalObstacle::could_not_check(
-                    "dead letters wait",
-                    error_chain(&error),
-                ));
+                return self
+                    .obstacles
+                    .push(RemovalObstacle::could_not_check("dead letters wait", error.diagnosis()));
             }
         };
         if counts.open > 0 {
@@ -509,14 +505,14 @@ impl<'a> RemovalPlan<'a> {
 }
 
 impl RemovalStep {
-    async fn run(&mut self, state_dir: &Path) -> Result<(), String> {
+    async fn run(&mut self, state_dir: &Path) -> Result<(), Diagnosis> {
         match self {
-            Self::Database(removal) => removal.run().await.map_err(|error| error_chain(&error)),
-            Self::ControlTopic(topic) => topic.delete().await.map_err(|error| error.to_string()),
+            Self::Database(removal) => removal.run().await.map_err(|error| error.diagnosis()),
+            Self::ControlTopic(topic) => topic.delete().await.map_err(|error| error.to_string().into()),
             Self::DeadLetters(pipeline) => delete_all_dead_letters(pipeline, state_dir)
                 .await
-                .map_err(|error| error_chain(&error)),
-            Self::Store(removal) => removal.run().await.map_err(|error| error_chain(&error)),
+                .map_err(|error| error.diagnosis()),
+            Self::Store(removal) => removal.run().await.map_err(|error| error.diagnosis()),
         }
     }
 }

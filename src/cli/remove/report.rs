@@ -2,8 +2,8 @@
 
 use serde::Serialize;
 use serde_json::json;
-use tailpost_core::report::diagnosis::Diagnosis;
 use tailpost_core::report::leftover::LeftoverKind;
+use tailpost_core::report::{CauseAndRemedy, Failure, diagnosis};
 
 use super::plan::RemovalPlan;
 use crate::cli::shared::output::{escape_control_chars, print_and_report_write_error, print_json};
@@ -13,7 +13,7 @@ struct ListedLeftover<'a> {
     kind: LeftoverKind,
     description: &'a str,
     state: &'static str,
-    reason: Option<&'a str>,
+    reason: Option<String>,
     statement: Option<&'a str>,
 }
 
@@ -28,14 +28,18 @@ pub(super) fn print(plan: &RemovalPlan<'_>) {
                 None if index < plan.finished_count => "removed",
                 None => "removable",
             },
-            reason: kept.map(|kept| kept.reason.as_str()),
+            reason: kept.map(|kept| kept.reason.line()),
             statement: kept.and_then(|kept| kept.statement.as_deref()),
         }
     }));
     let name = &plan.file.pipeline.name;
     let is_dry_run = !plan.arguments.yes;
     if plan.arguments.json {
-        let obstacles = Vec::from_iter(plan.obstacles.iter().map(Diagnosis::from_message));
+        let obstacles = Vec::from_iter(
+            plan.obstacles
+                .iter()
+                .map(|obstacle| CauseAndRemedy::from(obstacle.diagnosis())),
+        );
         return print_json(&json!({
             "pipeline": name, "dry_run": is_dry_run, "items": items, "obstacles": obstacles, "not_checked": plan.unchecked,
         }));
@@ -43,7 +47,11 @@ pub(super) fn print(plan: &RemovalPlan<'_>) {
     let print_line = |line: &str| print_and_report_write_error(escape_control_chars(line) + "\n");
     print_line(&format!("{name} ({})", plan.file.path.display()));
     for item in &items {
-        let reason = item.reason.map(|reason| format!(": {reason}")).unwrap_or_default();
+        let reason = item
+            .reason
+            .as_ref()
+            .map(|reason| format!(": {reason}"))
+            .unwrap_or_default();
         print_line(&format!("  {:9}  {}{reason}", item.state, item.description));
         if let Some(statement) = item.statement {
             print_line(&format!("  {:9}  if nobody needs it: {statement}", ""));
@@ -53,11 +61,15 @@ pub(super) fn print(plan: &RemovalPlan<'_>) {
         print_line(&format!("not checked: {question}"));
     }
     for obstacle in &plan.obstacles {
-        complain!("{}: {obstacle}", if is_dry_run { "warning" } else { "error" });
+        let level = if is_dry_run { "warning" } else { "error" };
+        complain!("{level}: {}", obstacle.diagnosis().line());
     }
     if plan.needs_manual_slot_removal() {
         complain!(
-            "warning: a slot stays, and makes the server keep its log. Remedy: drop it, and run this command again with --force"
+            "{}",
+            diagnosis!("warning: a slot stays, and makes the server keep its log")
+                .with_remedy("drop it, and run this command again with --force")
+                .line()
         );
     }
     let has_own = items.iter().any(|item| item.reason.is_none());

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use tailpost_cleanup::{CleanupContext, KeptRowSet, ReplayedRowsError, ReplayedRowsFile, ReplayedSink};
 use tailpost_config::Pipeline;
+use tailpost_core::report::Diagnosis;
 use tailpost_readers::comparison::kept_rows::{TargetLook, find_kept_rows_in_target};
 use tailpost_readers::past_events::PastEventSelection;
 use tailpost_source::replay::SharedReplayFindings;
@@ -65,7 +66,7 @@ impl ReplayEvidence {
         kept: &KeptRowSet,
         pipeline: &Pipeline,
         mut rows: PastEventSelection,
-    ) -> Result<TargetLook, String> {
+    ) -> Result<TargetLook, Diagnosis> {
         // The replay counts the rows that it cannot reach, and must not count them twice.
         rows.tally = SharedReplayFindings::default();
         let mut found = Vec::new();

@@ -3,19 +3,22 @@
 mod evidence;
 mod verdict;
 
+use super::shared::coverage_gaps::{CommandVerbForms, RangeCoverageGaps};
+use super::shared::event_selection::{EventSelection, ReplayFrom};
+use super::shared::pipeline_choice::{OnePipelineArguments, narrow_pipeline_to_sink};
+use super::shared::progress::ProgressBar;
+use super::shared::signals::stop_on_signals;
+use clap::Args;
+use evidence::ReplayEvidence;
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
-
-use clap::Args;
-use evidence::ReplayEvidence;
 use tailpost_cleanup::{CleanupContext, KeptRowSet, ReplayedRowsError};
 use tailpost_config::syntax::url::{PORT_AS_HOST, host_is_port_number};
 use tailpost_config::{LoadedPipeline, Pipeline, SinkConfig};
 use tailpost_core::position::Position;
-use tailpost_core::report::diagnosis::Diagnosis;
-use tailpost_core::report::error_text::error_chain;
 use tailpost_core::report::plural::{agree, count_of};
+use tailpost_core::report::{Diagnosis, Failure, diagnosis};
 use tailpost_core::skip::SkipReason;
 use tailpost_core::status::Totals;
 use tailpost_factories::sources;
@@ -36,12 +39,6 @@ use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 use verdict::ReplaySummary;
-
-use super::shared::coverage_gaps::{CommandVerbForms, RangeCoverageGaps};
-use super::shared::event_selection::{EventSelection, ReplayFrom};
-use super::shared::pipeline_choice::{OnePipelineArguments, narrow_pipeline_to_sink};
-use super::shared::progress::ProgressBar;
-use super::shared::signals::stop_on_signals;
 
 const WORDS: CommandVerbForms = CommandVerbForms {
     verb: "replay",
@@ -81,7 +78,7 @@ pub(super) struct ReplayArguments {
     json: bool,
 }
 
-#[derive(Debug, thiserror::Error)]
+#[derive(Debug, thiserror::Error, Failure)]
 enum ReplayError {
     #[error("{0}")]
     Usage(String),
@@ -94,11 +91,9 @@ enum ReplayError {
         events = count_of(.0, "events")
     )]
     Stopped(u64),
-    #[error(
-        "no event was sent, because the search for earlier copies in the target failed: {}",
-        Diagnosis::from_message(.0).with_added_remedy(Some(WITHOUT_LOOK.to_owned()))
-    )]
-    LookFailed(String),
+    #[error("no event was sent, because the search for earlier copies in the target failed: {}", .0.cause())]
+    #[remedy("{WITHOUT_LOOK}")]
+    LookFailed(Diagnosis),
     #[error("cannot listen for signals")]
     Signals(#[source] std::io::Error),
     #[error(transparent)]
@@ -122,7 +117,7 @@ pub(super) fn run(arguments: &ReplayArguments) -> ExitCode {
     arguments.pipeline.load_file_and_run_command(async |file| {
         let ended = Box::pin(arguments.run_replay(&file)).await;
         ended.unwrap_or_else(|error| {
-            complain!("error: {}", error_chain(&error));
+            complain!("error: {}", error.diagnosis().line());
             match error {
                 ReplayError::Usage(_) => ExitCode::from(super::BAD_CONFIG),
                 _ => ExitCode::from(super::FAILURE),
@@ -207,7 +202,7 @@ impl ReplayArguments {
         };
         match evidence.saved {
             Err(error) if self.kept => return Err(error.into()),
-            Err(error) => complain!("warning: {}", error_chain(&error)),
+            Err(error) => complain!("warning: {}", error.diagnosis().line()),
             Ok(()) => {}
         }
         let filtered = totals.skipped.count_for(SkipReason::Filtered);
@@ -241,7 +236,7 @@ impl ReplayArguments {
                     .await
                     .map_err(ReplayError::LookFailed)?
             {
-                gaps.print_note(format!("the target may get some events twice, because {reason}"));
+                gaps.print_note(diagnosis!("the target may get some events twice, because {reason}").line());
             }
         }
         if let count @ 1.. = all - kept.count() {
@@ -264,11 +259,17 @@ impl ReplayArguments {
             );
         } else {
             complain!(
-                "warning: a filter dropped {events}, so {their_rows}. Remedy: if no other pipeline needs {them}, \
-                 repeat this replay with --accept-filtered",
-                events = count_of(count, "events"),
-                their_rows = agree(count, "its row stays", "their rows stay"),
-                them = agree(count, "it", "them")
+                "{}",
+                diagnosis!(
+                    "warning: a filter dropped {events}, so {their_rows}",
+                    events = count_of(count, "events"),
+                    their_rows = agree(count, "its row stays", "their rows stay")
+                )
+                .with_remedy(format!(
+                    "if no other pipeline needs {them}, repeat this replay with --accept-filtered",
+                    them = agree(count, "it", "them")
+                ))
+                .line()
             );
         }
     }
@@ -342,7 +343,12 @@ impl ReplayArguments {
         }
         for further in &pipeline.further_sinks {
             let id = further.sink.id();
-            complain!("warning: sink `{id}` gets nothing from this replay. Remedy: run it again with `--sink {id}`");
+            complain!(
+                "{}",
+                diagnosis!("warning: sink `{id}` gets nothing from this replay")
+                    .with_remedy(format!("run it again with `--sink {id}`"))
+                    .line()
+            );
         }
         Ok(())
     }

@@ -5,10 +5,11 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use serde_json::json;
+use tailpost_core::report::diagnosis;
 use tailpost_core::report::plural::{agree, count_of};
 use tailpost_core::status::Totals;
 use tailpost_processors::DeadLetteredEvents;
-use tailpost_readers::replay::newer_records::{MAY_ERASE_NEWER_RECORD, NewerRecordGuard};
+use tailpost_readers::replay::newer_records::{NewerRecordGuard, may_erase_newer_record};
 use tailpost_source::TimeRange;
 
 use crate::cli::shared::coverage_gaps::{CoverageReport, RangeCoverageGaps};
@@ -27,11 +28,15 @@ impl ReplaySummary {
         self.report_undelivered_events(totals);
         let held_back = self.guard.as_ref().map_or(0, |guard| guard.held_back_count());
         if held_back > 0 {
-            self.gaps.add_failure(format!(
-                "{events} {are} held back: {MAY_ERASE_NEWER_RECORD}",
-                events = count_of(held_back, "more events"),
-                are = agree(held_back, "is", "are")
-            ));
+            self.gaps.add_failure(
+                diagnosis!(
+                    "{events} {are} held back: {why}",
+                    events = count_of(held_back, "more events"),
+                    are = agree(held_back, "is", "are"),
+                    why = may_erase_newer_record()
+                )
+                .line(),
+            );
         }
         let TimeRange { since, until } = self.gaps.times;
         let unpublished = self.gaps.tally.lock_findings().unpublished;

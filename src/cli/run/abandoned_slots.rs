@@ -8,6 +8,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use tailpost_config::SourceConfig;
+use tailpost_core::report::{diagnosis, log_failure};
 use tailpost_factories::sources::slot_of;
 use tailpost_observe::pipeline_registry::{AbandonedSlot, PipelineRegistry};
 use tailpost_stores::checkpoints::Document;
@@ -43,7 +44,7 @@ pub(super) async fn watch_for_abandoned_slots(
                 .iter()
                 .filter(|slot| !pipeline_registry.abandoned_slots.contains(slot))
             {
-                tracing::warn!("{}", new.text);
+                log_failure!(warn, new.text);
             }
             std::mem::replace(&mut pipeline_registry.abandoned_slots, found) != pipeline_registry.abandoned_slots
         });
@@ -90,14 +91,16 @@ impl AbandonedSlotSearch {
         {
             return None;
         }
-        let text = format!(
-            "{slot} was left behind, and makes the server keep its log: pipeline `{pipeline}` is no longer in `{file}`. \
-             Remedy: put the file back, or run `tailpost remove` with a copy of it. Without the file, SELECT \
-             pg_drop_replication_slot('{}') gives up the slot's events. If the slot is gone or the pipeline has moved, \
-             delete `{}`",
+        let text = diagnosis!(
+            "{slot} was left behind, and makes the server keep its log: pipeline `{pipeline}` is no longer in `{file}`"
+        )
+        .with_remedy(format!(
+            "put the file back, or run `tailpost remove` with a copy of it. Without the file, SELECT \
+             pg_drop_replication_slot('{}') gives up the slot's events. If the slot is gone or the pipeline has \
+             moved, delete `{}`",
             slot.name,
             note.path.display()
-        );
+        ));
         Some(AbandonedSlot {
             slot: slot.name.clone(),
             pipeline: pipeline.clone(),

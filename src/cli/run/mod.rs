@@ -20,6 +20,7 @@ use tailpost_clients::otlp::{CollectorEndpoint, DispatchLogExporters, OtlpError,
 use tailpost_config::{LoadedPipeline, PipelineFiles};
 use tailpost_core::position::RecoveryFlag;
 use tailpost_core::report::error_text::error_chain;
+use tailpost_core::report::log_failure;
 use tailpost_observe::http::{ControlAccess, EndpointState};
 use tailpost_observe::logs::LogFormat;
 use tailpost_observe::metrics::MetricPrefix;
@@ -110,7 +111,7 @@ impl RunArguments {
         if let Ok(Some(_)) = place {
             for file in files {
                 if let Some(obstacle) = group_options::reason_pipeline_cannot_run_in_group(&file.pipeline) {
-                    complain!("{}: {obstacle}", file.path.display());
+                    complain!("{}: {}", file.path.display(), obstacle.line());
                     place = Err(ExitCode::from(super::BAD_CONFIG));
                 }
             }
@@ -196,7 +197,7 @@ async fn run_pipelines(
     let exporter = match start_span_exporter(arguments.otlp.as_deref()) {
         Ok(exporter) => exporter,
         Err(error) => {
-            tracing::error!(error = %error_chain(&error), "cannot start the export of trace spans");
+            log_failure!(error, error = error, "cannot start the export of trace spans");
             return ExitCode::from(super::BAD_CONFIG);
         }
     };
@@ -219,7 +220,7 @@ async fn run_pipelines(
     let pipelines = match RunningPipelines::new(loaded, link, arguments.run_options(), settings, stop.clone()) {
         Ok(pipelines) => pipelines,
         Err(error) => {
-            tracing::error!(error = %error_chain(&error), "cannot start the export of dispatch records");
+            log_failure!(error, error = error, "cannot start the export of dispatch records");
             return ExitCode::from(super::BAD_CONFIG);
         }
     };
@@ -298,7 +299,11 @@ fn start_span_exporter(url: Option<&str>) -> Result<Option<TraceExporter>, OtlpE
     match TraceExporter::start(&collector) {
         Ok(exporter) => Ok(Some(exporter)),
         Err(error) => {
-            tracing::warn!(error = %error_chain(&error), "cannot export trace spans to the collector in OTEL_EXPORTER_OTLP_ENDPOINT; continuing without traces");
+            log_failure!(
+                warn,
+                error = error,
+                "cannot export trace spans to the collector in OTEL_EXPORTER_OTLP_ENDPOINT; continuing without traces"
+            );
             Ok(None)
         }
     }

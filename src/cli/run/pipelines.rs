@@ -1,12 +1,15 @@
 //! The pipelines of one process: starts them, replaces those whose files have changed, and follows the assignments
 //! of its group.
 
+use super::abandoned_slots::{SourcesByPipeline, watch_for_abandoned_slots};
+use super::reload_watcher::ReloadedFiles;
+use super::restarts::RestartPlan;
+use crate::cli::shared::group_options;
 use std::sync::Arc;
-
 use tailpost_clients::kafka::group::GroupChannels;
 use tailpost_clients::otlp::{DispatchLogExporters, OtlpError, TraceExporter};
 use tailpost_config::{CommitPolicy, LoadedPipeline};
-use tailpost_core::report::error_text::error_chain;
+use tailpost_core::report::{Diagnosis, Failure, log_failure};
 use tailpost_core::status::{PipelineStatus, State};
 use tailpost_core::time::timer::sleep_until_or_forever;
 use tailpost_observe::pipeline_registry::{InvalidFile, PipelineRegistry, ReloadReport};
@@ -21,11 +24,6 @@ use tokio::task::{self, JoinError, JoinSet};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
-
-use super::abandoned_slots::{SourcesByPipeline, watch_for_abandoned_slots};
-use super::reload_watcher::ReloadedFiles;
-use super::restarts::RestartPlan;
-use crate::cli::shared::group_options;
 
 /// The dead-letter limit and the exporters, which each pipeline's status gets from the command line.
 pub(super) struct MonitoringSettings {
@@ -82,10 +80,11 @@ struct RunningPipeline {
 
 impl RunningPipeline {
     /// Shows a failure that the pipeline's own task cannot show.
-    fn mark_failed(&mut self, reason: String) {
-        tracing::error!(
-            name = self.status.name,
+    fn mark_failed(&mut self, reason: Diagnosis) {
+        log_failure!(
+            error,
             error = reason,
+            name = self.status.name,
             "pipeline failed and has stopped"
         );
         self.status.enter_state(State::Failed { reason });
@@ -257,7 +256,7 @@ impl RunningPipelines {
             Ok((_, result)) => result.err(),
             Err(error) => {
                 let error = PipelineError::Task(error);
-                pipeline.mark_failed(error_chain(&error));
+                pipeline.mark_failed(error.diagnosis());
                 Some(error)
             }
         };
@@ -339,7 +338,7 @@ impl RunningPipelines {
         };
         invalid.push(InvalidFile {
             path: file.path.display().to_string(),
-            errors: vec![obstacle.to_owned()],
+            errors: vec![obstacle.line()],
         });
         self.files.iter().find(|known| known.path == file.path).cloned()
     }
@@ -410,7 +409,7 @@ impl RunningPipelines {
         }
         match self.settings.enable_monitoring(&pipeline.file, &pipeline.status) {
             Ok(()) => self.spawn_pipeline(&mut pipeline),
-            Err(error) => pipeline.mark_failed(error_chain(&error)),
+            Err(error) => pipeline.mark_failed(error.diagnosis()),
         }
         pipeline
     }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use jiff::Timestamp;
 use tailpost_core::report::plural::{agree, count_of};
+use tailpost_core::report::{Diagnosis, diagnosis};
 use tailpost_processors::{SharedEventId, WantedEventIds};
 use tailpost_source::TimeRange;
 use tailpost_source::replay::SharedReplayFindings;
@@ -57,8 +58,8 @@ impl RangeCoverageGaps {
         self.failures.push(text);
     }
 
-    pub(super) fn fail_unless_all_ids_are_met(&mut self, text: String) {
-        self.risks.push(text);
+    pub(super) fn fail_unless_all_ids_are_met(&mut self, text: Diagnosis) {
+        self.risks.push(text.line());
     }
 
     pub(in crate::cli) fn print_note(&mut self, text: String) {
@@ -76,7 +77,7 @@ impl RangeCoverageGaps {
         if self.overlaps_requested_range(first_us.unwrap_or(0), begins_us) {
             let done = self.words.done;
             let begins = Timestamp::from_microsecond(begins_us).unwrap_or_default();
-            self.fail_unless_all_ids_are_met(format!(
+            self.fail_unless_all_ids_are_met(diagnosis!(
                 "the events before {begins} may be gone, and were then not {done}: {cause}"
             ));
         }

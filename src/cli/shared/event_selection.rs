@@ -10,6 +10,7 @@ use tailpost_cleanup::KeptRowSet;
 use tailpost_config::Pipeline;
 use tailpost_config::syntax::quantity::format_duration;
 use tailpost_core::position::{FirstRun, Position, RetentionWindow};
+use tailpost_core::report::diagnosis;
 use tailpost_core::report::shell::quote_for_shell;
 use tailpost_core::scope::Scope;
 use tailpost_factories::sources;
@@ -295,10 +296,12 @@ impl EventSelection {
         } else if wants_kept_rows && self.since.is_none() {
             gaps.print_note(format!("{gap}; its events are lost if somebody has deleted their rows"));
         } else {
-            gaps.fail_unless_all_ids_are_met(format!(
-                "{gap}, and the rows cannot show that they hold all of its events. Remedy: if nobody has deleted rows of \
-                 that gap, run `verify` with --no-rows-deleted, which names the replay of the missing events"
-            ));
+            gaps.fail_unless_all_ids_are_met(
+                diagnosis!("{gap}, and the rows cannot show that they hold all of its events").with_remedy(
+                    "if nobody has deleted rows of that gap, run `verify` with --no-rows-deleted, which names the \
+                     replay of the missing events",
+                ),
+            );
         }
         self.no_rows_deleted
     }

@@ -10,6 +10,7 @@ use tailpost_config::{
     CheckpointConfig, DeadLetterStorage, DispatchOutputConfig, KafkaConfig, LoadedPipeline, Pipeline, SinkConfig,
 };
 use tailpost_core::report::finding::Finding;
+use tailpost_core::report::{Diagnosis, diagnosis};
 use tailpost_core::status::group_view::{FileSummaries, FileSummary};
 
 #[derive(Debug, Args)]
@@ -94,10 +95,12 @@ pub(in crate::cli) fn file_summaries_by_pipeline(files: &[LoadedPipeline]) -> Fi
 }
 
 /// Why this pipeline must not move to another machine; `None` if it can move.
-pub(in crate::cli) fn reason_pipeline_cannot_run_in_group(pipeline: &Pipeline) -> Option<&'static str> {
+pub(in crate::cli) fn reason_pipeline_cannot_run_in_group(pipeline: &Pipeline) -> Option<Diagnosis> {
     (pipeline.checkpoint == CheckpointConfig::File).then_some(
-        "the checkpoint is a file, which the next machine of the group could not read. Remedy: set spec.checkpoint to \
-         Kafka or to a shared store, and move the position there with `tailpost position import --from NAME.json`",
+        diagnosis!("the checkpoint is a file, which the next machine of the group could not read").with_remedy(
+            "set spec.checkpoint to Kafka or to a shared store, and move the position there with `tailpost position \
+             import --from NAME.json`",
+        ),
     )
 }
 
@@ -107,27 +110,30 @@ pub(in crate::cli) fn warnings_about_local_state(pipeline: &Pipeline) -> impl It
     let left_behind = [
         (
             matches!(dead_letters, Some(DeadLetterStorage::File(_))),
-            "dead letters in SQLite stay on the machine that stored them. Remedy: set spec.dead_letter to Kafka or to \
-             a shared store",
+            diagnosis!("dead letters in SQLite stay on the machine that stored them")
+                .with_remedy("set spec.dead_letter to Kafka or to a shared store"),
         ),
         (
             pipeline.has_stateful_validation_rules(),
-            "sequence numbers and idempotency keys stay on the machine: the next machine learns them again, and misses a \
-             gap or a repeat that spans the move",
+            "sequence numbers and idempotency keys stay on the machine: the next machine learns them again, \
+             and misses a gap or a repeat that spans the move"
+                .into(),
         ),
         (
             pipeline.audit.is_some(),
-            "the audit log stays on the machine: each machine has the lines of its own times, so collect the files of all \
-             machines",
+            "the audit log stays on the machine: each machine has the lines of its own times, so collect the \
+             files of all machines"
+                .into(),
         ),
         (
             matches!(pipeline.dispatches, Some(DispatchOutputConfig::File(_))),
-            "dispatch records in a file stay on the machine. Remedy: collect the files of all machines",
+            diagnosis!("dispatch records in a file stay on the machine")
+                .with_remedy("collect the files of all machines"),
         ),
         (
             pipeline.sinks().any(|sink| matches!(sink, SinkConfig::File(_))),
-            "a sink of type `file` writes on the machine that has the pipeline. Remedy: collect the files of all \
-             machines",
+            diagnosis!("a sink of type `file` writes on the machine that has the pipeline")
+                .with_remedy("collect the files of all machines"),
         ),
     ];
     let warnings = left_behind.into_iter().filter(|(applies, _)| *applies);

@@ -9,6 +9,7 @@ use clap::Args;
 use clap::builder::{PathBufValueParser, TypedValueParser};
 use tailpost_config::pipeline_names::{NamedPipelineFile, list_files_with_pipeline_names};
 use tailpost_config::{LoadedPipeline, Pipeline, ProcessEnvironment};
+use tailpost_core::report::Failure;
 use tailpost_core::report::shell::pipeline_arguments;
 use tailpost_stores::earlier_runs::{OneLineStateFile, StateFileKind};
 
@@ -160,22 +161,22 @@ fn resolve_pipeline_names(arguments: &[PathBuf]) -> Result<Vec<String>, ExitCode
     Ok(names)
 }
 
-#[derive(Debug, thiserror::Error)]
+#[derive(Debug, thiserror::Error, Failure)]
 pub(in crate::cli) enum PipelineChoiceError {
-    #[error(
-        "`{name}` is no file, and no pipeline in {searched} has this name{known}. Remedy: give the pipeline's file, or \
-         the --state-dir that it runs with, or set {SEARCH_VARIABLE} to its folder"
-    )]
+    #[error("`{name}` is no file, and no pipeline in {searched} has this name{known}")]
+    #[remedy("give the pipeline's file, or the --state-dir that it runs with, or set {SEARCH_VARIABLE} to its folder")]
     UnknownName {
         name: String,
         searched: String,
         known: String,
     },
-    #[error("several files have a pipeline named `{name}`: {files}. Remedy: give the file in place of the name")]
+    #[error("several files have a pipeline named `{name}`: {files}")]
+    #[remedy("give the file in place of the name")]
     AmbiguousName { name: String, files: String },
     #[error("{}: the folder has several pipeline files: expected one pipeline file", .0.display())]
     SeveralFiles(PathBuf),
-    #[error("{}: no pipeline file can be read there. Remedy: give the pipeline's name, or run `tailpost validate`", .0.display())]
+    #[error("{}: no pipeline file can be read there", .0.display())]
+    #[remedy("give the pipeline's name, or run `tailpost validate`")]
     NoPipelineFile(PathBuf),
 }
 

@@ -15,6 +15,7 @@ use serde_json::{Value, json};
 use tailpost_clients::schema_registry::{RegistryFolder, RegistryFolderError};
 use tailpost_config::ConfigError;
 use tailpost_config::test_file::{TestCase, TestFile, list_test_files};
+use tailpost_core::report::Diagnosis;
 use tailpost_core::report::error_text::error_chain;
 use tailpost_readers::test_log::TestLog;
 
@@ -147,7 +148,8 @@ fn run_test_file(path: &Path, arguments: &TestArguments, counts: &mut TestSummar
             "warnings": run.warnings,
         }));
         report += &format!("  {verdict:7} {}\n", test.value.name);
-        for line in differences.iter().chain(&run.warnings).flat_map(|text| text.lines()) {
+        let warnings = Vec::from_iter(run.warnings.iter().map(Diagnosis::line));
+        for line in differences.iter().chain(&warnings).flat_map(|text| text.lines()) {
             report += &format!("          {line}\n");
         }
         if !differences.is_empty() {

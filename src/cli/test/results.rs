@@ -11,6 +11,7 @@ use tailpost_core::batch::LogBatch;
 use tailpost_core::dead_letter::DeadLetterReason;
 use tailpost_core::event::ChangeEvent;
 use tailpost_core::record::Record;
+use tailpost_core::report::{Diagnosis, Failure, diagnosis};
 use tailpost_core::skip::SkipReason;
 use tailpost_processors::{DeadLetterBuilder, ProcessError, ProcessorChain};
 use tailpost_readers::schemas::{ProcessedEvent, process_to_end};
@@ -20,7 +21,7 @@ use super::record_line::format_record;
 pub(super) struct TestRun {
     pub(super) results: Vec<EventResult>,
     /// The warnings about missing columns that `tailpost run` would log.
-    pub(super) warnings: Vec<String>,
+    pub(super) warnings: Vec<Diagnosis>,
 }
 
 pub(super) enum EventResult {
@@ -104,8 +105,9 @@ pub(super) fn run_processors_on_batches(
     let mut warnings = Vec::new();
     for (processor, text, columns) in chain.take_unknown_columns() {
         let meant = columns.iter().filter(|column| column.is_meant);
-        warnings
-            .extend(meant.map(|column| format!("warning: {processor}: `{}` of {}: {text}", column.path, column.table)));
+        warnings.extend(
+            meant.map(|column| diagnosis!("warning: {processor}: `{}` of {}: {text}", column.path, column.table)),
+        );
     }
     TestRun { results, warnings }
 }
@@ -140,6 +142,6 @@ fn result_under_error_policy(pipeline: &Pipeline, error: &ProcessError) -> Event
     };
     EventResult::Unpublished {
         outcome,
-        error: Some(error.to_string()),
+        error: Some(error.diagnosis().line()),
     }
 }

@@ -6,24 +6,22 @@
 mod past;
 mod rehearsal;
 
-use std::io;
-use std::process::ExitCode;
-
+use super::shared::event_selection::EventSelection;
+use super::shared::output::{escape_control_chars, print};
+use super::shared::pipeline_choice::{OnePipelineArguments, narrow_pipeline_to_sink};
 use clap::Args;
 use rehearsal::RehearsalArguments;
+use std::io;
+use std::process::ExitCode;
 use tailpost_config::{LoadedPipeline, Pipeline};
 use tailpost_core::delivery::DeliveryError;
-use tailpost_core::report::error_text::error_chain;
+use tailpost_core::report::Failure;
 use tailpost_observe::logs::{self, LogFormat};
-use tailpost_readers::comparison::{MAX_TOPICS, describe_temporary_file_error};
+use tailpost_readers::comparison::{MAX_TOPICS, TEMPORARY_FILE_REMEDY};
 use tailpost_readers::scan::ScanError;
 use tailpost_source::SourceError;
 use tailpost_stores::checkpoints::CheckpointError;
 use tailpost_stores::dead_letters::access::DeadLetterAccessError;
-
-use super::shared::event_selection::EventSelection;
-use super::shared::output::{escape_control_chars, print};
-use super::shared::pipeline_choice::{OnePipelineArguments, narrow_pipeline_to_sink};
 
 pub(super) const EXAMPLE: &str = "Example:\n  tailpost verify orders.yaml --since 2h --where aggregate_id=42\n  tailpost \
     verify orders.yaml --follow --for 10m\n\nExit codes: 0 all events have arrived; 1 events are missing or wrong; 2 the \
@@ -68,20 +66,21 @@ enum VerifyVerdict {
     Pending = 4,
 }
 
-#[derive(Debug, thiserror::Error)]
+#[derive(Debug, thiserror::Error, Failure)]
 enum VerifyError {
     #[error("{0}")]
     Usage(String),
-    #[error(
-        "the pipeline has no checkpoint, so nothing shows what it has published. Remedy: check --state-dir, or give --follow to \
-         compare with a running Debezium"
-    )]
+    #[error("the pipeline has no checkpoint, so nothing shows what it has published")]
+    #[remedy("check --state-dir, or give --follow to compare with a running Debezium")]
     NoCheckpoint,
-    #[error("the pipeline is in its backfill. Remedy: verify when the backfill is complete")]
+    #[error("the pipeline is in its backfill")]
+    #[remedy("verify when the backfill is complete")]
     InBackfill,
-    #[error("the events go to more than {MAX_TOPICS} topics. Remedy: verify a shorter time")]
+    #[error("the events go to more than {MAX_TOPICS} topics")]
+    #[remedy("verify a shorter time")]
     TooManyTopics,
-    #[error("{}", describe_temporary_file_error(.0))]
+    #[error("cannot use a temporary file: {0}")]
+    #[remedy("{TEMPORARY_FILE_REMEDY}")]
     TemporaryFile(io::Error),
     #[error("cannot listen for signals")]
     Signals(#[source] io::Error),
@@ -106,7 +105,7 @@ pub(super) fn run(arguments: &VerifyArguments) -> ExitCode {
         .load_file_and_run_command(async |file| match verify(arguments, &file).await {
             Ok(verdict) => ExitCode::from(verdict as u8),
             Err(error) => {
-                complain!("error: {}", error_chain(&error));
+                complain!("error: {}", error.diagnosis().line());
                 match error {
                     VerifyError::Usage(_) => ExitCode::from(super::BAD_CONFIG),
                     _ => ExitCode::from(VerifyVerdict::CannotKnow as u8),

@@ -12,17 +12,15 @@ pub(crate) mod preflight;
 pub mod risks;
 pub mod survey;
 
+use crate::Rows;
 use decision::{GapFacts, RefillDecision};
 use survey::{PipelinePast, RefillSurvey};
 use tailpost_config::Pipeline;
 use tailpost_core::position::{HighestKeys, Horizon, Position, RecoveryFlag, RowsBeforeGap};
-use tailpost_core::report::diagnosis::Diagnosis;
-use tailpost_core::report::error_text::error_chain;
 use tailpost_core::report::plural::count_of;
+use tailpost_core::report::{Diagnosis, Failure, RecoveryAction, diagnosis, log_failure};
 use tailpost_source::error::{GapKind, RemedyKind};
-use tailpost_source::{PipelineIdentity, RecoveryAction, SourceError, TableError};
-
-use crate::Rows;
+use tailpost_source::{PipelineIdentity, SourceError, TableError};
 
 /// A halt names no more risks than this.
 const MAX_NAMED_RISKS: usize = 5;
@@ -116,7 +114,7 @@ pub async fn respond_to_halt(
         return GapResponse::Fail(offer_refill(identity, error, &survey, &risks));
     }
     tracing::warn!(
-        gap = Diagnosis::from_message(error_chain(&error)).cause,
+        gap = error.diagnosis().cause(),
         "the log has a gap, so a refill sends {}. Some events will arrive again. tailpost cannot know whether somebody has \
          deleted or changed rows of the gap",
         survey.describe_count()
@@ -125,9 +123,13 @@ pub async fn respond_to_halt(
         tracing::warn!("the operator has asked for this refill, although {risk}");
     }
     if decision == RefillDecision::SecondTry {
-        tracing::warn!(
-            "the server has dropped its oldest log during the last refill, so this one goes on at the end of the log. It \
-             lacks the events whose rows are deleted. Remedy: if there are such, send them with `tailpost replay --from log`"
+        log_failure!(
+            warn,
+            diagnosis!(
+                "the server has dropped its oldest log during the last refill, so this one goes on at the end of the \
+                 log. It lacks the events whose rows are deleted"
+            )
+            .with_remedy("if there are such, send them with `tailpost replay --from log`")
         );
     }
     let is_cautious = decision == RefillDecision::Cautious;
@@ -172,8 +174,8 @@ fn offer_refill(
     survey: &RefillSurvey,
     risks: &[String],
 ) -> SourceError {
-    let halt = Diagnosis::from_message(error_chain(&error));
-    let mut cause = format!("{}. A refill would send {}", halt.cause, survey.describe_count());
+    let halt = error.diagnosis();
+    let mut cause = format!("{}. A refill would send {}", halt.cause(), survey.describe_count());
     if !risks.is_empty() {
         let named = &risks[..risks.len().min(MAX_NAMED_RISKS)];
         cause += &format!(". Only an operator may begin it, because {}", named.join(", and "));
@@ -198,9 +200,8 @@ fn offer_refill(
         let flag = identity.flag_for_next_start(flag);
         remedy += &format!(". Only if no row has the missing events, start once with {flag} to go on without them");
     }
-    let remedy = Some(remedy);
     SourceError::Explained {
-        text: Diagnosis { cause, remedy }.to_string(),
+        text: Diagnosis::from(cause).with_remedy(remedy),
         may_be_overtaken: error.fault().may_be_overtaken,
     }
 }
@@ -217,17 +218,17 @@ fn explain_obstacle(
     }
     let obstacle = obstacle.describe_without_flags();
     let may_be_overtaken = error.fault().may_be_overtaken;
-    let halt = Diagnosis::from_message(error_chain(&identity.explain_remedies(error)));
-    let remedy = match obstacle.remedy {
+    let halt = identity.explain_remedies(error).diagnosis();
+    let remedy = match obstacle.remedy() {
         Some(first) => Some(format!(
             "for a refill, {first}. If that is not possible: {}",
-            halt.remedy.unwrap_or_default()
+            halt.remedy().unwrap_or_default()
         )),
-        None => halt.remedy,
+        None => halt.remedy(),
     };
-    let cause = format!("{}. No refill is possible: {}", halt.cause, obstacle.cause);
+    let cause = format!("{}. No refill is possible: {}", halt.cause(), obstacle.cause());
     SourceError::Explained {
-        text: Diagnosis { cause, remedy }.to_string(),
+        text: Diagnosis::from(cause).with_remedies(remedy),
         may_be_overtaken,
     }
 }

@@ -1,16 +1,14 @@
 //! The lines of `tailpost check` about a refill.
 
-use tailpost_config::Pipeline;
-use tailpost_core::position::Position;
-use tailpost_core::report::diagnosis::Diagnosis;
-use tailpost_core::report::error_text::error_chain;
-use tailpost_core::report::finding::Finding;
-use tailpost_source::{PipelineIdentity, PositionOrTraces, RecoveryAction, SourceError};
-
 use super::risks::{RowsToRefill, risks_about_pipeline};
 use super::survey::{PipelinePast, RefillOutlook};
 use super::{BeforeHalt, RefillDecision, explain_obstacle, gather_facts, offer_refill};
 use crate::Rows;
+use tailpost_config::Pipeline;
+use tailpost_core::position::Position;
+use tailpost_core::report::finding::Finding;
+use tailpost_core::report::{Diagnosis, Failure, RecoveryAction, diagnosis};
+use tailpost_source::{PipelineIdentity, PositionOrTraces, SourceError};
 
 const REFILL: &str = "refill";
 
@@ -22,7 +20,7 @@ pub async fn check_halt(
     error: SourceError,
     beginning: Option<&PositionOrTraces>,
 ) -> Vec<Finding> {
-    let failure = |error: SourceError| Finding::bad(subject, error_chain(&error));
+    let failure = |error: SourceError| Finding::bad(subject, error.diagnosis());
     let (gap_kind @ Some(_), Some(pipeline), Some(beginning)) = (error.fault().gap, identity.pipeline(), beginning)
     else {
         return vec![failure(error)];
@@ -39,8 +37,8 @@ pub async fn check_halt(
     };
     let (decision, risks) = gather_facts(identity, past, &survey, BeforeHalt::Nothing).decide();
     let halt = if decision != RefillDecision::WaitForOperator {
-        let gap = Diagnosis::from_message(error_chain(&error)).cause;
-        Finding::warning(subject, format!("{gap}. The next start refills this gap by itself"))
+        let gap = error.diagnosis().without_remedies();
+        Finding::warning(subject, diagnosis!("{gap}. The next start refills this gap by itself"))
     } else {
         failure(offer_refill(identity, error, &survey, &risks))
     };
@@ -74,15 +72,15 @@ pub async fn check_refill(
         saved,
         gap_kind: None,
     };
-    let uncertain = |text: Diagnosis| Finding::warning(REFILL, text.to_string());
+    let uncertain = |text: Diagnosis| Finding::warning(REFILL, text);
     let outlook = match past.look_ahead().await {
         Ok(outlook) => outlook,
         Err(obstacle @ SourceError::Table(_)) if obstacle.recovery_action() == RecoveryAction::Halt => {
-            let text = format!("a gap cannot be filled: {}", obstacle.describe_without_flags());
+            let text = diagnosis!("a gap cannot be filled: {}", obstacle.describe_without_flags());
             return vec![Finding::warning(REFILL, text)];
         }
         Err(error) => {
-            let text = format!("cannot tell what a gap will bring: {}", error_chain(&error));
+            let text = diagnosis!("cannot tell what a gap will bring: {error}");
             return vec![Finding::warning(REFILL, text)];
         }
     };
@@ -92,12 +90,10 @@ pub async fn check_refill(
             if risks.is_empty() {
                 return Finding::good(REFILL, format!("a gap in {outboxes} heals by itself"));
             }
-            let causes = Vec::from_iter(risks.iter().map(|risk| risk.cause.as_str())).join(", and ");
-            let remedies = Vec::from_iter(risks.iter().filter_map(|risk| risk.remedy.as_deref())).join("; ");
-            uncertain(Diagnosis {
-                cause: format!("a gap in {outboxes} may wait for --refill, because {causes}"),
-                remedy: (!remedies.is_empty()).then_some(remedies),
-            })
+            let causes = Diagnosis::join(risks, ", and ");
+            uncertain(diagnosis!(
+                "a gap in {outboxes} may wait for --refill, because {causes}"
+            ))
         });
     lines.collect()
 }
@@ -107,12 +103,13 @@ fn group_outboxes_by_risks(past: PipelinePast<'_>, outlook: &RefillOutlook) -> V
     const MAX_NAMED: usize = 5;
     let pipeline = past.pipeline;
     let of_file = [
-        risks_about_pipeline(pipeline),
+        risks_about_pipeline(pipeline).map(Diagnosis::from),
         past.owes_limited_backfill().then(|| {
-            "the backfill, which leaves some rows out, has not ended yet. Remedy: run `tailpost check` again after it".to_owned()
+            diagnosis!("the backfill, which leaves some rows out, has not ended yet")
+                .with_remedy("run `tailpost check` again after it")
         }),
     ];
-    let mut common = Vec::from_iter(of_file.into_iter().flatten().map(Diagnosis::from_message));
+    let mut common = Vec::from_iter(of_file.into_iter().flatten());
     common.extend(outlook.risks.iter().cloned());
     let cleanup_age = pipeline.cleanup.as_ref().map(|cleanup| cleanup.after);
     let mut groups: Vec<(Vec<String>, Vec<Diagnosis>)> = Vec::new();
@@ -127,7 +124,7 @@ fn group_outboxes_by_risks(past: PipelinePast<'_>, outlook: &RefillOutlook) -> V
     let has_several = groups.len() > 1;
     let lines = groups.into_iter().map(|(mut names, mut risks)| {
         if has_several && risks.is_empty() {
-            risks.push(Diagnosis::from_message("another outbox can halt the pipeline"));
+            risks.push(Diagnosis::from("another outbox can halt the pipeline"));
         }
         let more = names.split_off(names.len().min(MAX_NAMED)).len();
         let more = if more > 0 {

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use tailpost_config::Pipeline;
 use tailpost_config::syntax::quantity::format_duration;
-use tailpost_core::report::diagnosis::Diagnosis;
 use tailpost_core::report::plural::count_of;
+use tailpost_core::report::{Diagnosis, diagnosis};
 
 use super::bounds::MIN_SAFE_AGE;
 
@@ -68,13 +68,15 @@ impl OutboxTraits {
     fn risks(&self) -> Vec<Diagnosis> {
         let risks = [
             (!self.has_event_ids).then_some(
-                "has no id column, so repeated events get new ids. Remedy: name such a column in `columns.event_id`",
+                diagnosis!("has no id column, so repeated events get new ids")
+                    .with_remedy("name such a column in `columns.event_id`"),
             ),
             self.expires.then_some(
-                "has a TTL index or a cap, which can delete undelivered documents. Remedy: delete old documents in another way",
+                diagnosis!("has a TTL index or a cap, which can delete undelivered documents")
+                    .with_remedy("delete old documents in another way"),
             ),
         ];
-        Vec::from_iter(risks.into_iter().flatten().map(Diagnosis::from_message))
+        Vec::from_iter(risks.into_iter().flatten())
     }
 }
 
@@ -87,13 +89,13 @@ impl RowsToRefill {
             self.traits
                 .risks()
                 .iter()
-                .map(|risk| format!("`{name}` {}", risk.cause)),
+                .map(|risk| format!("`{name}` {}", risk.cause())),
         );
         risks.extend(
             self.traits
                 .order_ambiguity
                 .iter()
-                .map(|ambiguity| ambiguity.cause.clone()),
+                .map(|ambiguity| ambiguity.cause().to_owned()),
         );
         if let count @ 1.. = self.maybe_left_out {
             risks.push(format!(
@@ -145,23 +147,19 @@ pub struct OutboxOutlook {
 impl OutboxOutlook {
     /// Each doubt is a sentence about "it", so that equal tables can share a line.
     pub(crate) fn all_risks(&self, cleanup_age: Option<Duration>) -> Vec<Diagnosis> {
-        let unordered = (!self.traits.has_known_order).then(|| Diagnosis {
-            cause: format!("has no counter that shows the order of its {}", self.traits.words.rows),
-            remedy: Some(self.traits.words.how_to_order.to_owned()),
+        let unordered = (!self.traits.has_known_order).then(|| {
+            diagnosis!("has no counter that shows the order of its {}", self.traits.words.rows)
+                .with_remedy(self.traits.words.how_to_order)
         });
-        let early = cleanup_age.filter(|age| *age < MIN_SAFE_AGE).map(|_| Diagnosis {
-            cause: "is cleaned up so early that a key could end on an old event".to_owned(),
-            remedy: Some(format!(
+        let early = cleanup_age.filter(|age| *age < MIN_SAFE_AGE).map(|_| {
+            Diagnosis::from("is cleaned up so early that a key could end on an old event").with_remedy(format!(
                 "set `cleanup.after` to {} or more",
                 format_duration(MIN_SAFE_AGE)
-            )),
+            ))
         });
         let own = [unordered, early].into_iter().flatten();
         let all = own.chain(self.traits.risks()).chain(self.risks.clone());
-        let all = all.map(|risk| Diagnosis {
-            cause: format!("it {}", risk.cause),
-            ..risk
-        });
+        let all = all.map(|risk| diagnosis!("it {risk}"));
         Vec::from_iter(all.chain(self.traits.order_ambiguity.clone()))
     }
 }
@@ -223,10 +221,7 @@ impl TableEvidence<'_> {
         } else {
             return None;
         };
-        Some(Diagnosis {
-            cause,
-            remedy: Some(remedy),
-        })
+        Some(Diagnosis::from(cause).with_remedy(remedy))
     }
 }
 
@@ -326,7 +321,7 @@ mod tests {
             edit(&mut table);
             match (table.risk(), expected) {
                 (None, None) => {}
-                (Some(risk), Some(text)) if risk.cause.contains(text) => {}
+                (Some(risk), Some(text)) if risk.cause().contains(text) => {}
                 (found, _) => panic!("{found:?}, expected {expected:?}"),
             }
         }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use tailpost_config::Pipeline;
 use tailpost_core::position::{HighestKeys, Horizon, Position, RowsBeforeGap};
-use tailpost_core::report::diagnosis::Diagnosis;
+use tailpost_core::report::Diagnosis;
 use tailpost_core::report::plural::count_of;
 use tailpost_core::row::Table;
 use tailpost_source::backfill_plan::{BackfillPlan, BackfillPurpose};

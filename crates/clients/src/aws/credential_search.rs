@@ -1,20 +1,18 @@
 //! Finds the profile and the region where the AWS tools find them, and keeps the credentials until they must be renewed.
 
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
-
-use reqsign_aws_v4::{Credential, IMDSv2RegionProvider, Profile, SharedConfig};
-use reqsign_core::Context;
-use reqwest::{Client, Url};
-use tailpost_config::{AwsIdentity, TlsSettings};
-use tailpost_core::delivery::DeliveryError;
-use tailpost_core::report::error_text::error_chain;
-use tokio::sync::Semaphore;
-
 use super::endpoint::{self, env_or_profile_setting};
 use super::sources::CredentialSources;
 use crate::credential_context::{CredentialHttpClient, offline_credential_context};
 use crate::http as http_client;
 use crate::http::HttpClientError;
+use reqsign_aws_v4::{Credential, IMDSv2RegionProvider, Profile, SharedConfig};
+use reqsign_core::Context;
+use reqwest::{Client, Url};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use tailpost_config::{AwsIdentity, TlsSettings};
+use tailpost_core::delivery::DeliveryError;
+use tailpost_core::report::{Failure, diagnosis};
+use tokio::sync::Semaphore;
 
 /// Temporary credentials are renewed this long before their end, or when half of their life is over.
 const RENEWAL_MARGIN: Duration = Duration::from_secs(600);
@@ -54,7 +52,7 @@ impl CredentialSearch {
             let http = http.connect_timeout(connect_timeout).build()?;
             Ok::<_, HttpClientError>((CredentialHttpClient::new(http.clone())?, http))
         };
-        let (mut requests, http) = clients().map_err(|error| DeliveryError::refused(error_chain(&error)))?;
+        let (mut requests, http) = clients().map_err(|error| DeliveryError::refused(error.diagnosis()))?;
         let region = determine_region(identity, &profile, &local.clone().with_http_send(requests.clone())).await?;
         let sts = endpoint::resolve_service_url("sts", &region, |name| env_or_profile_setting(&profile, name))?;
         requests.sts = Some(sts.clone());
@@ -101,10 +99,12 @@ impl CredentialSearch {
             }
             // A service that hands out credentials may be away for a moment, so this is no reason to stop.
             (Err(why), None) => {
-                return Err(DeliveryError::unavailable(format!(
-                    "found no valid AWS credentials ({why}). Remedy: mend that source, or give tailpost keys in the \
-                     environment, a profile, a web identity token, or the container's or instance's role"
-                )));
+                return Err(DeliveryError::unavailable(
+                    diagnosis!("found no valid AWS credentials ({why})").with_remedy(
+                        "mend that source, or give tailpost keys in the environment, a profile, a web identity token, \
+                         or the container's or instance's role",
+                    ),
+                ));
             }
         };
         let keep = time_until_expiry(&credential).map_or(REREAD_INTERVAL, |life| life - RENEWAL_MARGIN.min(life / 2));
@@ -147,13 +147,15 @@ async fn load_profile(identity: &AwsIdentity, context: &Context) -> Result<Profi
         .filter(|name| !name.is_empty());
     let name = given.as_deref().unwrap_or("default");
     if name != "default" && !has_profile(context, name).await {
-        return Err(DeliveryError::refused(format!(
-            "the AWS configuration files have no profile `{name}`. Remedy: correct `profile` or AWS_PROFILE, or let \
-             tailpost's user read those files"
-        )));
+        return Err(DeliveryError::refused(
+            diagnosis!("the AWS configuration files have no profile `{name}`")
+                .with_remedy("correct `profile` or AWS_PROFILE, or let tailpost's user read those files"),
+        ));
     }
     let profile = SharedConfig::new().with_profile(name).load(context).await;
-    profile.map_err(|error| DeliveryError::refused(format!("{error}. Remedy: correct the AWS configuration files")))
+    profile.map_err(|error| {
+        DeliveryError::refused(diagnosis!("{error}").with_remedy("correct the AWS configuration files"))
+    })
 }
 
 /// The library takes an unknown profile for an empty one.
@@ -190,8 +192,8 @@ async fn determine_region(
         Ok(None) => String::new(),
         Err(error) => format!(" ({error})"),
     };
-    Err(DeliveryError::refused(format!(
-        "found no AWS region{why}, expected one in the pipeline file, the environment or the profile. Remedy: set \
-         `region`"
-    )))
+    Err(DeliveryError::refused(
+        diagnosis!("found no AWS region{why}, expected one in the pipeline file, the environment or the profile")
+            .with_remedy("set `region`"),
+    ))
 }

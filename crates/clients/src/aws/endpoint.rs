@@ -6,6 +6,7 @@ use reqsign_aws_v4::{Credential, Profile, RequestSigner};
 use reqsign_core::{Context, Error, SignRequest};
 use reqwest::Url;
 use tailpost_core::delivery::DeliveryError;
+use tailpost_core::report::diagnosis;
 
 /// The start of a region's name, its partition and its domain, from botocore's `partitions.json`.
 const PARTITIONS: [(&str, &str, &str); 7] = [
@@ -40,7 +41,8 @@ pub(super) fn resolve_service_url(
     let is_on = |name| setting(name).is_some_and(|value| value.eq_ignore_ascii_case("true"));
     let given = setting(&format!("endpoint_url_{service}")).or_else(|| setting("endpoint_url"));
     if let Some(url) = given.filter(|_| !is_on("ignore_configured_endpoint_urls")) {
-        let text = "the AWS endpoint is not a URL. Remedy: correct AWS_ENDPOINT_URL, or `endpoint_url` of the profile";
+        let text = diagnosis!("the AWS endpoint is not a URL")
+            .with_remedy("correct AWS_ENDPOINT_URL, or `endpoint_url` of the profile");
         return Url::parse(&url)
             .ok()
             .filter(Url::has_host)

@@ -14,6 +14,7 @@ use reqsign_core::SignRequest;
 use reqwest::Url;
 use tailpost_config::AwsConfig;
 use tailpost_core::delivery::DeliveryError;
+use tailpost_core::report::diagnosis;
 use tailpost_core::report::error_text::error_chain;
 
 use super::http as http_client;
@@ -84,10 +85,10 @@ impl AwsClient {
                 let (origin, is_unsent) = (self.endpoint.origin().ascii_serialization(), error.is_connect());
                 let why = error_chain(&error.without_url());
                 if is_unsent {
-                    AwsFailure::Unsent(DeliveryError::unavailable(format!(
-                        "cannot connect to {origin} ({why}), expected a connection. Remedy: check the network, and \
-                     `region` and `endpoint` of the sink"
-                    )))
+                    AwsFailure::Unsent(DeliveryError::unavailable(
+                        diagnosis!("cannot connect to {origin} ({why}), expected a connection")
+                            .with_remedy("check the network, and `region` and `endpoint` of the sink"),
+                    ))
                 } else {
                     AwsFailure::Cut(format!(
                         "the connection to {origin} broke ({why}); tailpost connects again"

@@ -14,6 +14,7 @@ use reqwest::header::{HeaderMap, RETRY_AFTER};
 use reqwest::redirect::Policy;
 use reqwest::{Client, ClientBuilder};
 use tailpost_config::TlsSettings;
+use tailpost_core::report::Failure;
 
 use crate::tls;
 use crate::tls::TlsSetupError;
@@ -22,7 +23,7 @@ use crate::tls::TlsSetupError;
 const MAX_RETRY_AFTER: Duration = Duration::from_secs(60 * 60);
 
 /// Why an HTTP client could not be set up.
-#[derive(Debug, thiserror::Error)]
+#[derive(Debug, thiserror::Error, Failure)]
 pub enum HttpClientError {
     #[error("cannot set up TLS for the HTTP client")]
     Tls(#[from] TlsSetupError),

@@ -12,6 +12,7 @@ use serde_json::Value;
 use tailpost_config::OauthClient;
 use tailpost_core::delivery::{DeliveryError, DeliveryErrorKind};
 use tailpost_core::report::error_text::{error_chain, one_line_excerpt};
+use tailpost_core::report::{Failure, diagnosis};
 
 use crate::http as http_client;
 use crate::http::RESERVED;
@@ -65,7 +66,7 @@ fn jwt_seconds_left(token: &str) -> Option<u64> {
 
 async fn request_token(client: &OauthClient, is_url_encoded: bool) -> Result<(String, Duration), DeliveryError> {
     let [id, secret] = client_id_and_secret(client, is_url_encoded);
-    let unusable = |error: http_client::HttpClientError| DeliveryError::refused(error_chain(&error));
+    let unusable = |error: http_client::HttpClientError| DeliveryError::refused(error.diagnosis());
     let http = http_client::client_builder_with_tls(&client.tls).map_err(unusable)?;
     let http = http
         .timeout(REQUEST_TIMEOUT)
@@ -89,11 +90,14 @@ async fn request_token(client: &OauthClient, is_url_encoded: bool) -> Result<(St
         .body(form.collect::<Vec<_>>().join("&"));
     let answer = async { http_client::read_status_and_capped_body(request.send().await?).await };
     let (status, body) = answer.await.map_err(|error| {
-        DeliveryError::unavailable(format!(
-            "cannot reach {} ({}), expected a token. Remedy: check the network and `auth.token_url`",
-            client.token_url,
-            error_chain(&error.without_url())
-        ))
+        DeliveryError::unavailable(
+            diagnosis!(
+                "cannot reach {} ({}), expected a token",
+                client.token_url,
+                error_chain(&error.without_url())
+            )
+            .with_remedy("check the network and `auth.token_url`"),
+        )
     })?;
     parse_token_response(client.token_url.as_str(), status, &body)
 }
@@ -120,12 +124,13 @@ fn parse_token_response(url: &str, status: StatusCode, body: &[u8]) -> Result<(S
         words => format!("{url} answers {} (`{words}`)", status.as_u16()),
     };
     Err(match status.as_u16() {
-        400 | 401 | 403 => DeliveryError::refused(format!(
-            "{said}, expected a token. Remedy: correct `client_id`, `client_secret` or `scope` in `auth`"
-        )),
-        _ => DeliveryError::unavailable(format!(
-            "{said}, expected a token. Remedy: check the identity provider and `auth.token_url`"
-        )),
+        400 | 401 | 403 => DeliveryError::refused(
+            diagnosis!("{said}, expected a token")
+                .with_remedy("correct `client_id`, `client_secret` or `scope` in `auth`"),
+        ),
+        _ => DeliveryError::unavailable(
+            diagnosis!("{said}, expected a token").with_remedy("check the identity provider and `auth.token_url`"),
+        ),
     })
 }
 
@@ -175,8 +180,8 @@ mod tests {
             ),
         ] {
             let error = read(status, body).unwrap_err();
-            assert!(error.kind == kind && error.text.contains(text), "{error:?}");
-            assert!(!error.text.contains("hush"));
+            assert!(error.kind == kind && error.text.line().contains(text), "{error:?}");
+            assert!(!error.text.line().contains("hush"));
         }
     }
 }

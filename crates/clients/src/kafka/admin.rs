@@ -16,6 +16,7 @@ use rdkafka::metadata::Metadata;
 use rdkafka::topic_partition_list::{Offset, TopicPartitionList};
 use tailpost_config as config;
 use tailpost_core::delivery::DeliveryError;
+use tailpost_core::report::diagnosis;
 use tokio::runtime::Handle;
 use tokio::time::{Instant, sleep_until};
 
@@ -152,7 +153,7 @@ impl LazyKafkaAdmin {
             return Ok(Arc::clone(&kept.admin));
         }
         let made = KafkaAdmin::new(&self.config)
-            .map_err(|error| unavailable_error(format!("cannot create the Kafka admin client: {error}")))?;
+            .map_err(|error| unavailable_error(diagnosis!("cannot create the Kafka admin client: {error}")))?;
         let admin = Arc::new(made);
         *kept = Some(CachedAdmin {
             admin: Arc::clone(&admin),

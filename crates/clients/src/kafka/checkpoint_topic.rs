@@ -8,6 +8,7 @@ use std::time::Duration;
 use rdkafka::error::RDKafkaErrorCode;
 use tailpost_config::CheckpointTopic;
 use tailpost_core::delivery::{DeliveryError, DeliveryErrorKind};
+use tailpost_core::report::{Diagnosis, diagnosis};
 
 use super::admin::KafkaAdmin;
 use super::metadata::{contains_topic, first_broker_id, unavailable_error};
@@ -45,10 +46,8 @@ pub fn ensure_checkpoint_topic(admin: &KafkaAdmin, topic: &CheckpointTopic) -> R
             None => return Err(missing_topic_error(name).into()),
         }
     }
-    let text = format!(
-        "checkpoint topic `{name}` was created, but the brokers do not list it yet: wait, or allow the user to \
-         describe the topic (ACL DESCRIBE)"
-    );
+    let text = diagnosis!("checkpoint topic `{name}` was created, but the brokers do not list it yet")
+        .with_remedy("wait, or allow the user to describe the topic (ACL DESCRIBE)");
     Err(unavailable_error(text).into())
 }
 
@@ -62,9 +61,8 @@ pub fn dry_run_checkpoint_topic_setup(admin: &KafkaAdmin, topic: &CheckpointTopi
 }
 
 fn missing_topic_error(name: &str) -> DeliveryError {
-    unavailable_error(format!(
-        "checkpoint topic `{name}` does not exist. Remedy: create it with cleanup.policy=compact, or let tailpost \
-         create it (`create: true` in the checkpoint settings)"
+    unavailable_error(diagnosis!("checkpoint topic `{name}` does not exist").with_remedy(
+        "create it with cleanup.policy=compact, or let tailpost create it (`create: true` in the checkpoint settings)",
     ))
 }
 
@@ -72,7 +70,7 @@ fn missing_topic_error(name: &str) -> DeliveryError {
 ///
 /// # Errors
 /// The setting that lets positions expire, with the remedy.
-fn require_unlimited_retention(name: &str, settings: &KafkaSettings) -> Result<(), String> {
+fn require_unlimited_retention(name: &str, settings: &KafkaSettings) -> Result<(), Diagnosis> {
     let is_unlimited = |setting| settings.numeric_value::<i64>(setting).is_some_and(|limit| limit < 0);
     let never_deletes = settings.has_cleanup_policy("delete") == Some(false)
         || (is_unlimited("retention.ms") && is_unlimited("retention.bytes"));
@@ -80,11 +78,11 @@ fn require_unlimited_retention(name: &str, settings: &KafkaSettings) -> Result<(
         return Ok(());
     }
     let policy = settings.text_value("cleanup.policy").unwrap_or_default();
-    Err(format!(
+    Err(diagnosis!(
         "checkpoint topic `{name}` has cleanup.policy={policy}, expected compact: with `{policy}`, Kafka deletes old \
-         checkpoints, and events are then sent again. Remedy: set cleanup.policy=compact on the topic, or name another \
-         topic"
-    ))
+         checkpoints, and events are then sent again"
+    )
+    .with_remedy("set cleanup.policy=compact on the topic, or name another topic"))
 }
 
 /// Reads the topic's settings; `None` if the topic does not exist or is hidden from the Kafka user.
@@ -101,12 +99,13 @@ fn fetch_settings_if_exists(admin: &KafkaAdmin, name: &str) -> Result<Option<Kaf
         Err(code) => code,
     };
     let error = match code {
-        Code::TopicAuthorizationFailed | Code::ClusterAuthorizationFailed => refused_error(format!(
-            "the Kafka user may not read the settings of checkpoint topic `{name}`. Remedy: grant ACL \
-             DESCRIBE_CONFIGS on the topic. tailpost must check that the topic is compacted, because checkpoints are \
-             lost otherwise"
-        )),
-        code => unavailable_error(format!(
+        Code::TopicAuthorizationFailed | Code::ClusterAuthorizationFailed => refused_error(
+            diagnosis!("the Kafka user may not read the settings of checkpoint topic `{name}`").with_remedy(
+                "grant ACL DESCRIBE_CONFIGS on the topic. tailpost must check that the topic is compacted, because \
+                 checkpoints are lost otherwise",
+            ),
+        ),
+        code => unavailable_error(diagnosis!(
             "cannot read cleanup.policy of checkpoint topic `{name}`: {code}"
         )),
     };
@@ -138,20 +137,23 @@ fn create_checkpoint_topic(
         }
         Err(error) => error,
     };
-    let text = format!("cannot create checkpoint topic `{name}`: {error}");
+    let text = diagnosis!("cannot create checkpoint topic `{name}`: {error}");
     let by_hand = admin.provider().compacted_topic_remedy();
     match error.code {
         // Another instance or pipeline has created the topic meanwhile.
         Code::TopicAlreadyExists => Ok(()),
-        Code::TopicAuthorizationFailed | Code::ClusterAuthorizationFailed => Err(refused_error(format!(
-            "{text}. Remedy: if it exists, allow the user to describe, read and write it. Otherwise \
-             allow the user to create it, or {by_hand}"
-        ))),
-        _ if error.is_policy_or_config_error() => Err(refused_error(format!("{text}. Remedy: {by_hand}"))),
+        Code::TopicAuthorizationFailed | Code::ClusterAuthorizationFailed => {
+            Err(refused_error(diagnosis!("{text}").with_remedy(format!(
+                "if it exists, allow the user to describe, read and write it. Otherwise allow the user to create it, \
+                 or {by_hand}"
+            ))))
+        }
+        _ if error.is_policy_or_config_error() => Err(refused_error(diagnosis!("{text}").with_remedy(by_hand))),
         // A retry can succeed: the missing brokers may come back.
-        Code::InvalidReplicationFactor => Err(unavailable_error(format!(
-            "{text}. Remedy: start more brokers, or lower replication_factor in the checkpoint settings"
-        ))),
+        Code::InvalidReplicationFactor => Err(unavailable_error(
+            diagnosis!("{text}")
+                .with_remedy("start more brokers, or lower replication_factor in the checkpoint settings"),
+        )),
         _ => Err(unavailable_error(text)),
     }
 }
@@ -167,7 +169,7 @@ fn create_with_settings_fallback(
     }
 }
 
-fn refused_error(text: String) -> DeliveryError {
+fn refused_error(text: Diagnosis) -> DeliveryError {
     DeliveryError::new(DeliveryErrorKind::Refused, text)
 }
 

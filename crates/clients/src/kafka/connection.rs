@@ -4,6 +4,7 @@ use rdkafka::config::{ClientConfig, RDKafkaLogLevel};
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 use tailpost_config as config;
 use tailpost_core::delivery::DeliveryErrorKind;
+use tailpost_core::report::{Diagnosis, diagnosis};
 
 use crate::kafka::brokers::BootstrapBrokers;
 use crate::kafka::login;
@@ -57,7 +58,7 @@ pub enum ConnectionProblem {
     /// No broker answers. The brokers may come back.
     Unreachable,
     /// The brokers reject the login, or their certificate is not trusted. A person must act.
-    Refused(String),
+    Refused(Diagnosis),
 }
 
 impl ConnectionProblem {
@@ -94,14 +95,14 @@ impl ConnectionProblem {
             _ => return None,
         };
         let reason = normalize_error_reason(reason);
-        Some(Self::Refused(format!(
-            "Kafka at {brokers} refuses the connection: {reason}. Remedy: {remedy}"
-        )))
+        Some(Self::Refused(
+            diagnosis!("Kafka at {brokers} refuses the connection: {reason}").with_remedy(remedy),
+        ))
     }
 }
 
 /// The error text that is shown while no broker answers.
-pub fn server_timeout_message(brokers: &BootstrapBrokers) -> String {
+pub fn server_timeout_message(brokers: &BootstrapBrokers) -> Diagnosis {
     // A client without a token does not connect.
     if let Some(error) = login::token_fetch_error(brokers) {
         return error.text;
@@ -109,10 +110,8 @@ pub fn server_timeout_message(brokers: &BootstrapBrokers) -> String {
     if let Some(WantedSecurity(text)) = WantedSecurity::last_seen(brokers) {
         return text;
     }
-    format!(
-        "no Kafka broker answers at {brokers}, expected at least one. Remedy: start the brokers, or check `brokers` \
-         in the pipeline file"
-    )
+    diagnosis!("no Kafka broker answers at {brokers}, expected at least one")
+        .with_remedy("start the brokers, or check `brokers` in the pipeline file")
 }
 
 /// librdkafka's reason without its own prefixes and timings, which make each repetition look new.

@@ -7,6 +7,7 @@ use rdkafka::client::Client;
 use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode};
 use rdkafka::metadata::{Metadata, MetadataBroker, MetadataTopic};
 use tailpost_core::delivery::{DeliveryError, DeliveryErrorKind};
+use tailpost_core::report::{Diagnosis, diagnosis};
 
 use crate::kafka::brokers::BootstrapBrokers;
 use crate::kafka::native::describe::{PendingAdminRequest, request_topic_partitions};
@@ -111,7 +112,7 @@ pub fn fetch_start_and_end_offsets(
 pub fn first_broker_id(metadata: &Metadata, brokers: &BootstrapBrokers) -> Result<i32, DeliveryError> {
     let first = metadata.brokers().first();
     first.map(MetadataBroker::id).ok_or_else(|| {
-        unavailable_error(format!(
+        unavailable_error(diagnosis!(
             "Kafka at {brokers} answers, but names no broker yet: the broker is still starting, or it is not \
              registered with its controller"
         ))
@@ -123,7 +124,7 @@ pub fn contains_topic(metadata: &Metadata, name: &str) -> bool {
     metadata.topics().iter().any(|topic| topic.name() == name)
 }
 
-pub fn unavailable_error(text: String) -> DeliveryError {
+pub fn unavailable_error(text: Diagnosis) -> DeliveryError {
     DeliveryError::new(DeliveryErrorKind::Unavailable, text)
 }
 

@@ -181,8 +181,7 @@ impl KafkaProvider {
     pub fn missing_topic_remedy(self) -> &'static str {
         match self {
             Self::SelfManaged => {
-                "the broker creates the topic if auto.create.topics.enable is on; otherwise create it, or set \
-                 create_topics"
+                "create the topic, set create_topics, or turn on auto.create.topics.enable on the brokers"
             }
             Self::Msk => {
                 "create the topic, set create_topics, or set auto.create.topics.enable=true in the MSK configuration"

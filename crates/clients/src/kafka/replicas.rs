@@ -5,6 +5,7 @@
 
 use rdkafka::metadata::{Metadata, MetadataTopic};
 use tailpost_core::report::plural::count_of;
+use tailpost_core::report::{Diagnosis, diagnosis};
 
 use super::admin::KafkaAdmin;
 use super::provider::KafkaProvider;
@@ -23,7 +24,7 @@ struct ReplicaCount {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ReplicaShortage {
     /// The message for the operator, with cause and remedy.
-    pub text: String,
+    pub text: Diagnosis,
     /// False if the broker may take records all the same.
     pub is_certain: bool,
 }
@@ -46,7 +47,7 @@ pub fn find_replica_shortage(
 }
 
 /// Explains why writes to this topic are slow, if its replicas are the cause. This call blocks.
-pub fn explain_replica_shortage(admin: &KafkaAdmin, topic: &str) -> Option<String> {
+pub fn explain_replica_shortage(admin: &KafkaAdmin, topic: &str) -> Option<Diagnosis> {
     let metadata = admin.fetch_metadata(None).ok()?;
     find_replica_shortage(admin, &metadata, |name| name == topic).map(|shortage| shortage.text)
 }
@@ -99,31 +100,29 @@ fn partition_replica_shortage(
     );
     let (state, is_certain) = match required {
         _ if !count.has_leader => (
-            "no leader. Remedy: start a broker that has a replica of this partition".to_owned(),
+            diagnosis!("no leader").with_remedy("start a broker that has a replica of this partition"),
             true,
         ),
         Some(required) if in_sync < required.min(assigned) => (
-            format!("{found}, expected {required} (min.insync.replicas). Remedy: {remedy}"),
+            diagnosis!("{found}, expected {required} (min.insync.replicas)").with_remedy(remedy),
             true,
         ),
         // A managed Kafka service may hide its replicas.
         _ if assigned == 0 => return None,
         // Not certain: newer brokers never require more in-sync replicas than the partition has replicas.
         Some(required) if in_sync < required => (
-            format!(
-                "{found}, and older brokers require {required} (min.insync.replicas). Remedy: add replicas, or lower \
-                 min.insync.replicas of the topic"
-            ),
+            diagnosis!("{found}, and older brokers require {required} (min.insync.replicas)")
+                .with_remedy("add replicas, or lower min.insync.replicas of the topic"),
             false,
         ),
         // The minimum is unknown. Two in-sync replicas satisfy all usual values of `min.insync.replicas`.
         None if in_sync < assigned.min(2) => (
-            format!("{found}, which may be fewer than the topic's min.insync.replicas. Remedy: {remedy}"),
+            diagnosis!("{found}, which may be fewer than the topic's min.insync.replicas").with_remedy(remedy),
             false,
         ),
         Some(_) | None => return None,
     };
-    let text = format!("partition {} of topic `{topic}` has {state}", count.partition);
+    let text = diagnosis!("partition {} of topic `{topic}` has {state}", count.partition);
     Some(ReplicaShortage { text, is_certain })
 }
 
@@ -183,8 +182,8 @@ mod tests {
         let cause =
             "partition 4 of topic `orders` has 1 of 3 replicas in sync, expected 2 (min.insync.replicas). Remedy: ";
         assert!(
-            text.starts_with(cause) && text.ends_with("in the MSK configuration"),
-            "{text}"
+            text.line().starts_with(cause) && text.line().ends_with("in the MSK configuration"),
+            "{text:?}"
         );
     }
 }

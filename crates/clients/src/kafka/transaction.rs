@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 use rdkafka::producer::{Producer, ProducerContext};
+use tailpost_core::report::{Diagnosis, Failure};
 
 pub use super::native::calls::{commit_transaction, flush};
 
@@ -18,13 +19,13 @@ pub(crate) const CALL_TIMEOUT: Duration = Duration::from_secs(1);
 const RETRY_DELAY: Duration = Duration::from_millis(50);
 
 /// The error of a failed transaction call.
-#[derive(Debug, Clone, thiserror::Error)]
-#[error("{reason}")]
+#[derive(Debug, Clone, thiserror::Error, Failure)]
+#[error("{}", reason.cause())]
 pub struct TransactionError {
     pub kind: TransactionErrorKind,
     pub code: RDKafkaErrorCode,
     /// The error text from librdkafka.
-    pub reason: String,
+    pub reason: Diagnosis,
 }
 
 /// The effect of a failure on the transaction and the producer.
@@ -80,12 +81,12 @@ impl From<KafkaError> for TransactionError {
                     error.txn_requires_abort(),
                 ),
                 code: error.code(),
-                reason: error.string(),
+                reason: error.string().into(),
             },
             other => Self {
                 kind: TransactionErrorKind::Fatal,
                 code: other.rdkafka_error_code().unwrap_or(RDKafkaErrorCode::Unknown),
-                reason: other.to_string(),
+                reason: other.to_string().into(),
             },
         }
     }
@@ -141,7 +142,7 @@ mod tests {
         TransactionError {
             kind,
             code: RDKafkaErrorCode::OperationTimedOut,
-            reason: "timed out".to_owned(),
+            reason: "timed out".into(),
         }
     }
 

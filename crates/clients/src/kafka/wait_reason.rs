@@ -3,6 +3,7 @@
 use std::time::Instant;
 
 use tailpost_core::delivery::{DeliveryError, DeliveryErrorKind};
+use tailpost_core::report::{Diagnosis, Failure, diagnosis};
 
 use super::connection::server_timeout_message;
 use super::metadata::unavailable_error;
@@ -13,20 +14,20 @@ use crate::kafka::brokers::BootstrapBrokers;
 pub enum SinkWaitReason {
     NoAnswer,
     /// A transaction call is slow.
-    SlowCall(String),
+    SlowCall(Diagnosis),
     /// A topic cannot be used yet.
-    Topic(String),
+    Topic(Diagnosis),
 }
 
 /// The obstacle that the sink sees, and the cause that a diagnosis found behind it.
 #[derive(Debug, Default)]
 pub struct KafkaWaitReason {
     pub obstacle: Option<SinkWaitReason>,
-    pub cause: Option<String>,
+    pub cause: Option<Diagnosis>,
     /// Until when a quota explains the brokers' silence.
     pub throttled_until: Option<Instant>,
     /// The text that the status shows. The same obstacle gets another text when a login's token expires.
-    pub shown: Option<String>,
+    pub shown: Option<Diagnosis>,
 }
 
 impl KafkaWaitReason {
@@ -36,7 +37,7 @@ impl KafkaWaitReason {
     }
 
     /// The line for the log and the status; `None` if the sink does not wait.
-    pub fn status_message(&self, brokers: &BootstrapBrokers) -> Option<String> {
+    pub fn status_message(&self, brokers: &BootstrapBrokers) -> Option<Diagnosis> {
         self.cause.clone().or_else(|| match self.obstacle.as_ref()? {
             SinkWaitReason::NoAnswer | SinkWaitReason::SlowCall(_) if self.throttled_until.is_some() => {
                 Some(throttled_message(brokers))
@@ -47,17 +48,16 @@ impl KafkaWaitReason {
     }
 }
 
-pub fn throttled_message(brokers: &BootstrapBrokers) -> String {
-    format!(
-        "Kafka at {brokers} throttles this client, because it is over its quota. Remedy: raise producer_byte_rate or \
-         request_percentage for its user or client.id"
-    )
+pub fn throttled_message(brokers: &BootstrapBrokers) -> Diagnosis {
+    diagnosis!("Kafka at {brokers} throttles this client, because it is over its quota")
+        .with_remedy("raise producer_byte_rate or request_percentage for its user or client.id")
 }
 
 /// Why a request for information about the cluster or a topic failed.
-#[derive(Debug, Clone, thiserror::Error)]
+#[derive(Debug, Clone, thiserror::Error, Failure)]
 pub enum KafkaLookupError {
-    #[error("{}", server_timeout_message(brokers))]
+    #[error("{}", server_timeout_message(brokers).cause())]
+    #[remedy("{}", server_timeout_message(brokers).remedy().unwrap_or_default())]
     NoAnswer { brokers: BootstrapBrokers },
     #[error(transparent)]
     Answered(#[from] DeliveryError),
@@ -108,7 +108,7 @@ mod tests {
             waiting.note_answer();
             waiting.obstacle
         };
-        let missing_topic = SinkWaitReason::Topic("topic `a` does not exist".to_owned());
+        let missing_topic = SinkWaitReason::Topic("topic `a` does not exist".into());
         assert_eq!(after_answer(SinkWaitReason::NoAnswer), None);
         assert_eq!(after_answer(missing_topic.clone()), Some(missing_topic));
     }

@@ -12,6 +12,7 @@ use rdkafka::producer::{BaseProducer, DeliveryResult, Producer as _, ProducerCon
 use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, ClientConnection, RootCertStore};
 use tailpost_config::KafkaConfig;
+use tailpost_core::report::{Diagnosis, diagnosis};
 
 use super::brokers::BootstrapBrokers;
 use super::connection::{ConnectionProblem, client_config, server_timeout_message};
@@ -22,7 +23,7 @@ const ATTEMPT_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// The error text for brokers that want something that the client does not offer.
 #[derive(Clone)]
-pub(super) struct WantedSecurity(pub(super) String);
+pub(super) struct WantedSecurity(pub(super) Diagnosis);
 
 impl WantedSecurity {
     /// The result of the last look at these brokers.
@@ -44,12 +45,12 @@ impl WantedSecurity {
 }
 
 /// The error text for brokers that have not answered, after a look at the reason. This call blocks.
-pub fn explain_missing_answer(kafka: &KafkaConfig) -> String {
+pub fn explain_missing_answer(kafka: &KafkaConfig) -> Diagnosis {
     WantedSecurity::look(kafka);
     server_timeout_message(&BootstrapBrokers::from_config(kafka))
 }
 
-fn find_wanted_security(kafka: &KafkaConfig) -> Option<String> {
+fn find_wanted_security(kafka: &KafkaConfig) -> Option<Diagnosis> {
     // A login with a token reports its own failures.
     if kafka.token_login().is_some() {
         return None;
@@ -76,10 +77,10 @@ fn find_wanted_security(kafka: &KafkaConfig) -> Option<String> {
         return Some(text.clone());
     }
     if has_tls && kafka.brokers.split(',').find_map(answers_plain_greeting).is_some() {
-        return Some(format!(
-            "Kafka at {} does not use TLS. Remedy: name its TLS listener in `brokers`, or set the sink's `tls` to `false`",
-            watch.brokers
-        ));
+        return Some(
+            diagnosis!("Kafka at {} does not use TLS", watch.brokers)
+                .with_remedy("name its TLS listener in `brokers`, or set the sink's `tls` to `false`"),
+        );
     }
     let speaks_tls = || kafka.brokers.split(',').find_map(answers_tls_greeting).is_some();
     let (what, remedy) = match watch.closed.get()? {
@@ -97,11 +98,15 @@ fn find_wanted_security(kafka: &KafkaConfig) -> Option<String> {
         }
         ClosedAt::Request | ClosedAt::Greeting => return None,
     };
-    Some(format!(
-        "Kafka at {} closes the connection, because it wants {what}. Remedy: {remedy}. If its `client_conf` \
-         has security.protocol, change that instead",
-        watch.brokers
-    ))
+    Some(
+        diagnosis!(
+            "Kafka at {} closes the connection, because it wants {what}",
+            watch.brokers
+        )
+        .with_remedy(format!(
+            "{remedy}. If its `client_conf` has security.protocol, change that instead"
+        )),
+    )
 }
 
 /// When the other side has closed a connection.

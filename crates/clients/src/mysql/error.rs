@@ -3,76 +3,75 @@
 use std::io;
 use std::time::Duration;
 
+use tailpost_core::report::{ACCOUNT, Failure};
+
 use super::packet::MysqlServerError;
 use crate::tls::{TlsSetupError, is_tls_protocol_error};
 
-#[derive(Debug, thiserror::Error)]
+#[derive(Debug, thiserror::Error, Failure)]
 pub enum MysqlClientError {
     #[error("cannot connect to {address}: no answer within {} s", timeout.as_secs())]
+    #[retry]
     ConnectTimeout { address: String, timeout: Duration },
     #[error("cannot connect to {address}")]
+    #[retry]
     Connect { address: String, source: io::Error },
     #[error("cannot set up TLS for the database connection")]
     TlsSetup(#[from] TlsSetupError),
-    #[error(
-        "the server at {address} offers no TLS, but ssl-mode={mode} requires TLS. Remedy: set up TLS on the server, \
-         or set ssl-mode=preferred in the DSN"
-    )]
+    #[error("the server at {address} offers no TLS, but ssl-mode={mode} requires TLS")]
+    #[remedy("set up TLS on the server, or set ssl-mode=preferred in the DSN")]
     TlsRefused { address: String, mode: &'static str },
-    #[error(
-        "the TLS connection to the server at {address} failed. Remedy: check ssl-mode, ssl-ca, ssl-cert and the \
-         server's certificate"
-    )]
+    #[error("the TLS connection to the server at {address} failed")]
+    #[remedy("check ssl-mode, ssl-ca, ssl-cert and the server's certificate")]
+    #[retry(!is_tls_protocol_error(source))]
     Tls { address: String, source: io::Error },
-    #[error(
-        "the server asks for the authentication method `{method}`, which tailpost does not support. Remedy: ALTER \
-         USER ... IDENTIFIED WITH caching_sha2_password (MariaDB: ed25519 or mysql_native_password)"
+    #[error("the server asks for the authentication method `{method}`, which tailpost does not support")]
+    #[remedy(
+        "run ALTER USER {ACCOUNT} IDENTIFIED WITH caching_sha2_password (MariaDB: ed25519 or mysql_native_password)"
     )]
     AuthenticationMethod { method: String },
     #[error(
-        "the server asks for the password in clear text, as it does for a token, but its certificate is not verified. \
-         Remedy: set ssl-mode=verify-ca or verify-identity in the DSN, with ssl-ca"
+        "the server asks for the password in clear text, as it does for a token, but its certificate is not verified"
     )]
+    #[remedy("set ssl-mode=verify-ca or verify-identity in the DSN, with ssl-ca")]
     ClearTextUnverified,
-    #[error("cannot authenticate to the server: {reason}. Remedy: check the password")]
+    #[error("cannot authenticate to the server: {reason}")]
+    #[remedy("check the password")]
     Authentication { reason: String },
     #[error(transparent)]
+    #[retry]
     Password(#[from] crate::password::PasswordError),
     #[error("cannot {action}")]
+    #[retry(source.is_transient())]
     Server {
         action: &'static str,
         source: Box<MysqlServerError>,
     },
     #[error("cannot {action}")]
+    #[retry]
     Io { action: &'static str, source: io::Error },
     #[error("the server closed the connection")]
+    #[retry]
     Closed,
     #[error("the server was silent for {} s", silence.as_secs())]
+    #[retry]
     Silent { silence: Duration },
     #[error("the server sent data that does not follow the MySQL protocol: expected {expected}")]
     Malformed { expected: &'static str },
 }
 
 impl MysqlClientError {
+    pub fn names_address(&self) -> bool {
+        matches!(
+            self,
+            Self::ConnectTimeout { .. } | Self::Connect { .. } | Self::TlsRefused { .. } | Self::Tls { .. }
+        )
+    }
+
     pub fn from_server_error(action: &'static str, source: MysqlServerError) -> Self {
         Self::Server {
             action,
             source: Box::new(source),
-        }
-    }
-
-    /// Whether the error may end by itself.
-    pub fn is_transient(&self) -> bool {
-        match self {
-            Self::ConnectTimeout { .. }
-            | Self::Password(_)
-            | Self::Connect { .. }
-            | Self::Io { .. }
-            | Self::Closed
-            | Self::Silent { .. } => true,
-            Self::Tls { source, .. } => !is_tls_protocol_error(source),
-            Self::Server { source, .. } => source.is_transient(),
-            _ => false,
         }
     }
 

@@ -3,6 +3,9 @@
 //!
 //! Protocol: MySQL source documentation, "Client/Server Protocol", page "Protocol Basics".
 
+use tailpost_core::report::error_text::error_chain;
+use tailpost_core::report::{ACCOUNT, Diagnosis, Failure, RecoveryAction};
+
 use std::fmt;
 
 use bytes::{Buf, Bytes};
@@ -68,7 +71,7 @@ impl MysqlServerError {
 
 /// Text that is appended to any advice to GRANT a privilege, because a granted role is not automatically active after
 /// login.
-pub const OR_BY_ROLE: &str = "; if a role of the user has that privilege, activate the role with SET DEFAULT ROLE";
+pub const OR_BY_ROLE: &str = "if a role of the user has that privilege, activate the role with SET DEFAULT ROLE";
 
 impl fmt::Display for MysqlServerError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -79,12 +82,6 @@ impl fmt::Display for MysqlServerError {
         write!(f, ": {}", self.message.trim_end_matches('.'))?;
         if self.code == 1045 {
             f.write_str("; expected the password that the server has for that user and host")?;
-        }
-        if let Some(remedy) = self.remedy() {
-            write!(f, ". Remedy: {remedy}")?;
-            if self.lacks_privilege() {
-                f.write_str(OR_BY_ROLE)?;
-            }
         }
         Ok(())
     }
@@ -97,37 +94,48 @@ impl MysqlServerError {
         matches!(self.code, 1142 | 1143 | 1227)
     }
 
-    fn remedy(&self) -> Option<&'static str> {
-        match self.code {
-            1045 | 1698 => Some("check the user and password in the DSN, and from which hosts the user may connect"),
-            1044 | 1049 => Some("check the database's name in the DSN, and the user's privileges"),
-            1130 => Some("allow the DSN's user to connect from this host"),
-            1142 | 1143 => Some("GRANT SELECT on the pipeline's tables to the DSN's user, and DELETE for a clean-up"),
-            1227 if self.message.contains("REPLICATION SLAVE") => {
-                Some("GRANT REPLICATION SLAVE ON *.* to the DSN's user")
+    fn remedy(&self) -> Option<String> {
+        let grant = |privileges| format!("run GRANT {privileges} ON *.* TO {ACCOUNT}");
+        Some(match self.code {
+            1045 | 1698 => {
+                "check the user and password in the DSN, and from which hosts the user may connect".to_owned()
             }
-            1227 if self.message.contains("BINLOG MONITOR") => Some("GRANT BINLOG MONITOR ON *.* to the DSN's user"),
-            1227 => Some("GRANT REPLICATION CLIENT ON *.* to the DSN's user"),
-            1129 => Some(
-                "fix the cause of the failed connections, then run FLUSH HOSTS (or TRUNCATE \
-                     performance_schema.host_cache)",
+            1044 | 1049 => "check the database's name in the DSN, and the user's privileges".to_owned(),
+            1130 => "allow the DSN's user to connect from this host".to_owned(),
+            1142 | 1143 => format!(
+                "run GRANT SELECT ON each of the pipeline's tables TO {ACCOUNT}, and grant DELETE for a cleanup"
             ),
-            1820 | 1862 => Some("set a new password for the DSN's user"),
-            3118 | 4151 => Some("unlock the DSN's user: ALTER USER ... ACCOUNT UNLOCK"),
-            3159 => Some("the server accepts only TLS connections: set ssl-mode=required or stricter in the DSN"),
-            1040 | 1203 | 1226 => Some("raise max_connections or the resource limits of the DSN's user"),
-            _ => None,
-        }
+            1227 if self.message.contains("REPLICATION SLAVE") => grant("REPLICATION SLAVE"),
+            1227 if self.message.contains("BINLOG MONITOR") => grant("BINLOG MONITOR"),
+            1227 => grant("REPLICATION CLIENT"),
+            1129 => "fix the cause of the failed connections, then run FLUSH HOSTS (or TRUNCATE \
+                performance_schema.host_cache)"
+                .to_owned(),
+            1820 | 1862 => "set a new password for the DSN's user".to_owned(),
+            3118 | 4151 => format!("run ALTER USER {ACCOUNT} ACCOUNT UNLOCK"),
+            3159 => "set ssl-mode=required or stricter in the DSN, because the server accepts only TLS connections"
+                .to_owned(),
+            1040 | 1203 | 1226 => "raise max_connections or the resource limits of the DSN's user".to_owned(),
+            _ => return None,
+        })
+    }
+}
+
+impl Failure for MysqlServerError {
+    fn diagnosis(&self) -> Diagnosis {
+        Diagnosis::from(error_chain(self))
+            .with_remedies(self.remedy())
+            .with_remedies(self.lacks_privilege().then_some(OR_BY_ROLE))
     }
 
     /// Whether a retry can help: the server is starting, stopping or overloaded, or it lost the connection. The codes
     /// are from MySQL's error reference.
-    pub fn is_transient(&self) -> bool {
-        matches!(
+    fn recovery_action(&self) -> RecoveryAction {
+        RecoveryAction::retry_if(matches!(
             self.code,
             1040 | 1041 | 1053 | 1080 | 1135 | 1152 | 1158
                 ..=1161 | 1184 | 1203 | 1205 | 1213 | 1226 | 1317 | 1412 | 1927 | 3024 | 3032 | 3168 | 3169 | 4031
-        )
+        ))
     }
 }
 
@@ -209,7 +217,10 @@ mod tests {
     fn error_packets_are_parsed_with_and_without_a_sql_state() {
         let error = MysqlServerError::parse(&Bytes::from_static(b"\xff\x15\x04#28000Access denied")).unwrap();
         assert_eq!((error.code, error.state.as_str()), (1045, "28000"));
-        assert!(error.to_string().contains("check the user and password"), "{error}");
+        assert!(
+            error.diagnosis().line().contains("check the user and password"),
+            "{error}"
+        );
         let error = MysqlServerError::parse(&Bytes::from_static(b"\xff\x10\x04Too many connections")).unwrap();
         assert_eq!((error.code, error.message.as_str()), (1040, "Too many connections"));
         assert!(error.is_transient());

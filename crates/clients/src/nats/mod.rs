@@ -21,6 +21,7 @@ use secrecy::ExposeSecret;
 use tailpost_config::small_file::read_small_file_async;
 use tailpost_config::{HostPort, NatsConfig, NatsLogin};
 use tailpost_core::delivery::{DeliveryError, DeliveryErrorKind};
+use tailpost_core::report::diagnosis;
 use tailpost_core::report::error_text::error_chain;
 use tokio::sync::watch;
 use tokio::time::timeout;
@@ -173,25 +174,27 @@ async fn read_credentials_file(path: &Path) -> Result<String, DeliveryError> {
 }
 
 fn credentials_file_error(path: &Path, why: &dyn Display) -> DeliveryError {
-    DeliveryError::refused(format!(
-        "cannot use the NATS credentials file `{}` ({why}), expected a user's JWT and seed. Remedy: correct \
-         `credentials_file` of the sink",
-        path.display()
-    ))
+    DeliveryError::refused(
+        diagnosis!(
+            "cannot use the NATS credentials file `{}` ({why}), expected a user's JWT and seed",
+            path.display()
+        )
+        .with_remedy("correct `credentials_file` of the sink"),
+    )
 }
 
 fn login_refused_error(name: &str, why: &dyn Display) -> DeliveryError {
-    DeliveryError::refused(format!(
-        "{name} refuses the login ({why}), expected a known user. Remedy: correct `username` and `password`, `token`, \
-         `nkey_seed` or `credentials_file` of the sink"
-    ))
+    DeliveryError::refused(
+        diagnosis!("{name} refuses the login ({why}), expected a known user")
+            .with_remedy("correct `username` and `password`, `token`, `nkey_seed` or `credentials_file` of the sink"),
+    )
 }
 
 fn unreachable_error(name: &str, why: &dyn Display) -> DeliveryError {
-    DeliveryError::unavailable(format!(
-        "cannot connect to {name} ({why}), expected a connection. Remedy: start the server, or correct `url` and `tls` \
-         of the sink"
-    ))
+    DeliveryError::unavailable(
+        diagnosis!("cannot connect to {name} ({why}), expected a connection")
+            .with_remedy("start the server, or correct `url` and `tls` of the sink"),
+    )
 }
 
 fn classify_connect_error(name: &str, error: &ConnectError) -> DeliveryError {
@@ -216,7 +219,8 @@ pub fn parse_permission_error(name: &str, error: &str) -> Option<DeliveryError> 
     } else {
         (error, "publish to that subject")
     };
-    let text = format!("{name} answers `{error}`, expected a permission. Remedy: allow the user to {right}");
+    let text =
+        diagnosis!("{name} answers `{error}`, expected a permission").with_remedy(format!("allow the user to {right}"));
     lower
         .contains("permissions violation")
         .then(|| DeliveryError::refused(text))

@@ -28,6 +28,7 @@ pub use dispatches::{DispatchLogExporter, DispatchLogExporters};
 use tailpost_config::pipeline::WITHOUT_OTLP;
 use tailpost_config::syntax::url::{PORT_AS_HOST, host_is_port_number, parse_url};
 use tailpost_config::{AwsService, Pipeline, QueueTarget, SinkConfig};
+use tailpost_core::report::{Failure, diagnosis, log_failure};
 use tailpost_core::status::trace::sampling::Sampling;
 use tailpost_core::status::trace::span::{Span, SpanOrigin};
 use tailpost_core::status::trace::tracer::Tracer;
@@ -42,7 +43,7 @@ const QUEUE: usize = 8192;
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Why the OTLP export cannot be started.
-#[derive(Debug, thiserror::Error)]
+#[derive(Debug, thiserror::Error, Failure)]
 pub enum OtlpError {
     #[error("{WITHOUT_OTLP}")]
     NotBuilt,
@@ -51,10 +52,8 @@ pub enum OtlpError {
          OTEL_EXPORTER_OTLP_ENDPOINT or the pipeline file"
     )]
     Url { url: String },
-    #[error(
-        "no OTLP collector is configured for the dispatch records of pipeline `{pipeline}`. Remedy: set \
-         `spec.dispatches.config.endpoint`, --otlp URL or OTEL_EXPORTER_OTLP_ENDPOINT"
-    )]
+    #[error("no OTLP collector is configured for the dispatch records of pipeline `{pipeline}`")]
+    #[remedy("set `spec.dispatches.config.endpoint`, --otlp URL or OTEL_EXPORTER_OTLP_ENDPOINT")]
     NoCollector { pipeline: String },
     /// The exporter's settings are invalid. They may come from environment variables.
     #[error("{text}")]
@@ -92,10 +91,11 @@ impl CollectorEndpoint {
         let collector = exact.or_else(|| variable("ENDPOINT").as_deref().map(Self::from_base_url))?;
         let protocol = variable(&format!("{signal}_PROTOCOL")).or_else(|| variable("PROTOCOL"));
         if let Some(protocol) = protocol.filter(|protocol| protocol != "http/protobuf") {
-            tracing::warn!(
-                protocol,
-                "this OTLP protocol is not supported, so tailpost sends http/protobuf instead. Remedy: use the \
-                 collector's HTTP port, which is usually 4318"
+            log_failure!(
+                warn,
+                diagnosis!("this OTLP protocol is not supported, so tailpost sends http/protobuf instead")
+                    .with_remedy("use the collector's HTTP port, which is usually 4318"),
+                protocol
             );
         }
         Some(collector)

@@ -1,5 +1,8 @@
 //! The errors of a connection to PostgreSQL.
 
+use tailpost_core::report::error_text::error_chain;
+use tailpost_core::report::{ACCOUNT, Diagnosis, Failure, RecoveryAction};
+
 use std::error::Error;
 use std::time::Duration;
 use std::{fmt, io};
@@ -9,61 +12,60 @@ use crate::hosting::DatabaseHosting;
 use crate::scram::ScramError;
 use crate::tls::{TlsSetupError, is_tls_protocol_error};
 
-#[derive(Debug, thiserror::Error)]
+#[derive(Debug, thiserror::Error, Failure)]
 pub enum PostgresClientError {
     #[error("cannot connect to PostgreSQL at {address}: no answer within {} s", timeout.as_secs())]
+    #[retry]
     ConnectTimeout { address: String, timeout: Duration },
     #[error("cannot connect to PostgreSQL at {address}")]
+    #[retry]
     Connect { address: String, source: io::Error },
-    #[error(
-        "PostgreSQL could not start a process for the connection. Remedy: check the server's error log, and its \
-         limits on processes and memory"
-    )]
+    #[error("PostgreSQL could not start a process for the connection")]
+    #[remedy("check the server's error log, and its limits on processes and memory")]
+    #[retry]
     NoProcess,
     #[error("cannot set up TLS for the connection to PostgreSQL")]
     TlsSetup(#[from] TlsSetupError),
-    #[error(
-        "the server at {address} does not support TLS, but sslmode={mode} requires it. Remedy: set ssl = on for the \
-         server, or sslmode=prefer in the DSN"
-    )]
+    #[error("the server at {address} does not support TLS, but sslmode={mode} requires it")]
+    #[remedy("set ssl = on for the server, or sslmode=prefer in the DSN")]
     TlsRefused { address: String, mode: &'static str },
-    #[error(
-        "the TLS connection to the server at {address} failed. Remedy: check sslmode, sslrootcert, sslcert and the \
-         server's certificate"
-    )]
+    #[error("the TLS connection to the server at {address} failed")]
+    #[remedy("check sslmode, sslrootcert, sslcert and the server's certificate")]
+    #[retry(!is_tls_protocol_error(source))]
     Tls { address: String, source: io::Error },
-    #[error(
-        "the server asks for authentication by {method}, which tailpost does not support. Remedy: use scram-sha-256 in \
-         pg_hba.conf"
-    )]
+    #[error("the server asks for authentication by {method}, which tailpost does not support")]
+    #[remedy("use scram-sha-256 in pg_hba.conf")]
     AuthenticationMethod { method: &'static str },
-    #[error(
-        "the server asks for a password and the DSN has none. Remedy: add one to the DSN, or set `auth` or PGPASSWORD"
-    )]
+    #[error("the server asks for a password and the DSN has none")]
+    #[remedy("add one to the DSN, or set `auth` or PGPASSWORD")]
     PasswordMissing,
     #[error(transparent)]
+    #[retry]
     Password(#[from] crate::password::PasswordError),
     #[error("the DSN sets channel_binding=require, but channel binding is not possible on this connection: {reason}")]
     ChannelBinding { reason: &'static str },
     #[error("SCRAM authentication with PostgreSQL failed")]
     Scram(#[from] ScramError),
-    #[error(
-        "the pooler at {address} does not forward replication connections ({}). Remedy: point the DSN at the server \
-         itself, or use PgBouncer 1.23 or later without `replication` in ignore_startup_parameters",
-        answer.message
+    #[error("the pooler at {address} does not forward replication connections ({})", answer.message)]
+    #[remedy(
+        "point the DSN at the server itself, or use PgBouncer 1.23 or later without `replication` in \
+         ignore_startup_parameters"
     )]
     PoolerWithoutReplication {
         address: String,
         answer: Box<PostgresServerError>,
     },
     #[error("cannot {action}")]
+    #[retry(source.is_transient())]
     Server {
         action: String,
         source: Box<PostgresServerError>,
     },
     #[error("cannot {action}")]
+    #[retry]
     Io { action: &'static str, source: io::Error },
     #[error("the server closed the connection")]
+    #[retry]
     Closed,
     #[error("PostgreSQL sent a protocol message with tag `{}` of {length} bytes, which is over the limit of {limit} \
              bytes", char::from(*tag))]
@@ -85,21 +87,6 @@ impl PostgresClientError {
     /// Whether pg_hba.conf refuses the connection.
     pub(crate) fn is_refused_by_hba(&self) -> bool {
         matches!(self, Self::Server { source, .. } if source.code == "28000")
-    }
-
-    /// Whether the error may end by itself.
-    pub fn is_transient(&self) -> bool {
-        match self {
-            Self::ConnectTimeout { .. }
-            | Self::Connect { .. }
-            | Self::NoProcess
-            | Self::Password(_)
-            | Self::Io { .. }
-            | Self::Closed => true,
-            Self::Tls { source, .. } => !is_tls_protocol_error(source),
-            Self::Server { source, .. } => source.is_transient(),
-            _ => false,
-        }
     }
 
     /// Whether a login, a right or a certificate has failed.
@@ -148,9 +135,7 @@ impl fmt::Display for PostgresServerError {
         if self.code == "28P01" {
             f.write_str("; expected the password that the server has for that user")?;
         }
-        if let Some(remedy) = self.remedy() {
-            write!(f, ". Remedy: {remedy}")?;
-        }
+
         Ok(())
     }
 }
@@ -178,8 +163,8 @@ impl PostgresServerError {
         )
     }
 
-    fn remedy(&self) -> Option<&'static str> {
-        match self.code.as_str() {
+    fn remedy(&self) -> Option<String> {
+        let remedy = match self.code.as_str() {
             "28P01" => Some("check the user and password in the DSN"),
             "28000" => Some("check the user in the DSN and the server's pg_hba.conf"),
             "3D000" => Some("check the database's name in the DSN"),
@@ -189,7 +174,7 @@ impl PostgresServerError {
                     "InitPostgres" | "CheckSlotPermissions" | "check_permissions"
                 ) =>
             {
-                Some(replication_grant_remedy(self.hosting))
+                return Some(replication_grant_remedy(self.hosting));
             }
             "42501" if self.routine == "CheckMyDatabase" => {
                 Some("as the database's owner, grant CONNECT on the database to the role")
@@ -198,13 +183,20 @@ impl PostgresServerError {
             "53400" if self.message.contains("temp_file_limit") => Some("raise temp_file_limit for the role"),
             "53400" | "53300" => Some("raise max_replication_slots, max_wal_senders or max_connections"),
             _ => pooler::remedy_for_refusal(self),
-        }
+        };
+        remedy.map(str::to_owned)
+    }
+}
+
+impl Failure for PostgresServerError {
+    fn diagnosis(&self) -> Diagnosis {
+        Diagnosis::from(error_chain(self)).with_remedies(self.remedy())
     }
 
     /// Classifies the error by SQLSTATE (PostgreSQL documentation, appendix A). Connection errors, shutdowns, exhausted
     /// resources and a slot in use are temporary. Most other errors need an operator.
-    fn is_transient(&self) -> bool {
-        match self.code.as_str() {
+    fn recovery_action(&self) -> RecoveryAction {
+        RecoveryAction::retry_if(match self.code.as_str() {
             "55006" => true,
             "57014" | "55P03" | "57P01" | "57P02" | "57P03" | "53300" | "53200" | "53100" | "58030" | "40001"
             | "40P01" | "53000" | "25P04" => true,
@@ -213,23 +205,30 @@ impl PostgresServerError {
             "55000" if self.routine == "CreateDecodingContext" => true,
             code if code.starts_with("08") && pooler::remedy_for_refusal(self).is_none() => true,
             _ => false,
-        }
+        })
     }
 }
 
-fn replication_grant_remedy(hosting: DatabaseHosting) -> &'static str {
+fn replication_grant_remedy(hosting: DatabaseHosting) -> String {
     match hosting {
         DatabaseHosting::Rds | DatabaseHosting::Aurora => {
-            "on Amazon RDS and Aurora, GRANT rds_replication to the DSN's user"
+            format!("on Amazon RDS and Aurora, run GRANT rds_replication TO {ACCOUNT}")
         }
         DatabaseHosting::Neon => {
             "on Neon, use a role that was created in the console, the CLI or the API: only these roles may replicate"
+                .to_owned()
         }
-        DatabaseHosting::SelfManaged => "ALTER ROLE ... REPLICATION, or your provider's replication role",
+        DatabaseHosting::SelfManaged => {
+            format!("run ALTER ROLE {ACCOUNT} REPLICATION, or grant your provider's replication role")
+        }
         DatabaseHosting::Supabase => {
-            "ALTER ROLE ... REPLICATION; on Supabase before PostgreSQL 17, log in as `postgres` instead"
+            format!(
+                "run ALTER ROLE {ACCOUNT} REPLICATION; on Supabase before PostgreSQL 17, log in as `postgres` instead"
+            )
         }
-        DatabaseHosting::CloudSql | DatabaseHosting::AlloyDb | DatabaseHosting::Azure => "ALTER ROLE ... REPLICATION",
+        DatabaseHosting::CloudSql | DatabaseHosting::AlloyDb | DatabaseHosting::Azure => {
+            format!("run ALTER ROLE {ACCOUNT} REPLICATION")
+        }
     }
 }
 

@@ -11,6 +11,7 @@ use rustls::ClientConfig;
 use secrecy::{ExposeSecret, SecretString};
 use tailpost_config::{HostPort, RedisDurability};
 use tailpost_core::delivery::DeliveryError;
+use tailpost_core::report::diagnosis;
 use tailpost_core::report::plural::{agree, count_of};
 use tokio::time::timeout;
 
@@ -50,10 +51,10 @@ pub struct RedisConnection {
 impl RedisConnection {
     pub(super) async fn connect(address: &HostPort, login: RedisLogin<'_>) -> Result<Self, RedisFailure> {
         let unreached = |why: String| {
-            DeliveryError::unavailable(format!(
-                "cannot connect to Redis {address} ({why}), expected a connection. Remedy: start the server, or \
-                 correct `url` and `tls` of the sink"
-            ))
+            DeliveryError::unavailable(
+                diagnosis!("cannot connect to Redis {address} ({why}), expected a connection")
+                    .with_remedy("start the server, or correct `url` and `tls` of the sink"),
+            )
         };
         let connecting = async {
             let socket = RedisSocket::connect(address, login.tls).await;
@@ -272,12 +273,14 @@ impl RedisConnection {
         if let Some(Value::Int(copies)) = answer
             && copies < connected as i64
         {
-            return Err(RedisFailure::too_few_replicas(DeliveryError::unavailable(format!(
-                "{copies} of {replicas} of Redis {} have the last write. \
-                 Remedy: let the slow replica catch up, or stop it",
-                self.address,
-                replicas = count_of(connected, "replicas")
-            ))));
+            return Err(RedisFailure::too_few_replicas(DeliveryError::unavailable(
+                diagnosis!(
+                    "{copies} of {replicas} of Redis {} have the last write",
+                    self.address,
+                    replicas = count_of(connected, "replicas")
+                )
+                .with_remedy("let the slow replica catch up, or stop it"),
+            )));
         }
         Ok(info)
     }
@@ -313,11 +316,13 @@ impl RedisConnection {
             },
             _ => format!("Redis {address} does not say how many replicas have the last write"),
         };
-        let error = DeliveryError::unavailable(format!(
-            "{text} after {DURABILITY_TIMEOUT:?}, expected {replicas}. Remedy: start the replicas, check their disks, or \
-             lower `wait_for_replicas`",
-            replicas = count_of(wanted, "replicas")
-        ));
+        let error = DeliveryError::unavailable(
+            diagnosis!(
+                "{text} after {DURABILITY_TIMEOUT:?}, expected {replicas}",
+                replicas = count_of(wanted, "replicas")
+            )
+            .with_remedy("start the replicas, check their disks, or lower `wait_for_replicas`"),
+        );
         Err(RedisFailure::too_few_replicas(error))
     }
 

@@ -3,8 +3,11 @@
 use redis::ServerError;
 use tailpost_config::HostPort;
 use tailpost_core::delivery::{DeliveryError, DeliveryErrorKind, RecordFault};
+use tailpost_core::report::diagnosis;
 
-pub const NEEDS_MINID: &str = "Redis 6.2 or later, which `max_age` needs. Remedy: use `max_length`, or upgrade Redis";
+pub const NEEDS_MINID: &str = "Redis 6.2 or later, which `max_age` needs";
+pub const MINID_REMEDY: &str = "use `max_length`, or upgrade Redis";
+
 const FULL: &str = "max number of clients";
 
 /// Why a command or a connection failed.
@@ -39,51 +42,54 @@ impl RedisFailure {
         let (code, details) = (error.code(), error.details().unwrap_or_default());
         // The server repeats the arguments of an unknown command, which can be a payload or a password.
         let details = details.split(", with args").next().unwrap_or_default();
-        let (kind, advice) = match code {
-            "NOAUTH" | "WRONGPASS" => (
-                Refused,
-                "a login. Remedy: correct `username` and `password` of the sink",
-            ),
+        let (kind, expected, remedy) = match code {
+            "NOAUTH" | "WRONGPASS" => (Refused, "a login", "correct `username` and `password` of the sink"),
             "NOPERM" | "EXECABORT" if code == "NOPERM" || details.contains("NOPERM") => (
                 Refused,
-                "a permission. Remedy: allow the user that command or key with ACL SETUSER",
+                "a permission",
+                "allow the user that command or key with ACL SETUSER",
             ),
             "WRONGTYPE" => (
                 Record(RecordFault::Refused),
-                "a key of tailpost's own type. Remedy: delete or rename the key",
+                "a key of tailpost's own type",
+                "delete or rename the key",
             ),
             "OOM" => (
                 Unavailable,
-                "free memory. Remedy: raise `maxmemory`, or trim the streams; with `max_age`, tailpost does so if it \
-                 may XTRIM",
+                "free memory",
+                "raise `maxmemory`, or trim the streams; with `max_age`, tailpost does so if it may XTRIM",
             ),
             "NOREPLICAS" => (
                 Unavailable,
-                "enough replicas. Remedy: start them, or lower `min-replicas-to-write`",
+                "enough replicas",
+                "start them, or lower `min-replicas-to-write`",
             ),
-            "MISCONF" => (Unavailable, "a working disk. Remedy: make room on the server's disk"),
+            "MISCONF" => (Unavailable, "a working disk", "make room on the server's disk"),
             "READONLY" => (
                 Unavailable,
-                "the primary. Remedy: wait for the fail-over, or correct `url` of the sink",
+                "the primary",
+                "wait for the fail-over, or correct `url` of the sink",
             ),
             "MOVED" | "ASK" | "CROSSSLOT" => (
                 Unavailable,
-                "the key's own node. Remedy: wait until the slot has moved, and make sure that the sink has `cluster: \
-                 true`",
+                "the key's own node",
+                "wait until the slot has moved, and make sure that the sink has `cluster: true`",
             ),
             "ERR" if details.contains("too large to be stored") => (
                 Record(RecordFault::TooLarge),
-                "a smaller entry. Remedy: make the event smaller",
+                "a smaller entry",
+                "make the event smaller",
             ),
-            "ERR" if details.starts_with("Invalid stream ID") => (Refused, NEEDS_MINID),
+            "ERR" if details.starts_with("Invalid stream ID") => (Refused, NEEDS_MINID, MINID_REMEDY),
             "ERR" if details.contains(FULL) => (
                 Unavailable,
-                "a free connection. Remedy: close other clients, or raise `maxclients`",
+                "a free connection",
+                "close other clients, or raise `maxclients`",
             ),
-            _ => (Unavailable, "no error. Remedy: check the server; tailpost tries again"),
+            _ => (Unavailable, "no error", "check the server; tailpost tries again"),
         };
         let answer = format!("Redis {address} answers `{code} {details}`");
-        let text = format!("{answer}, expected {advice}");
+        let text = diagnosis!("{answer}, expected {expected}").with_remedy(remedy);
         Self {
             error: DeliveryError::new(kind, text),
             code: Some(code.to_owned()),
@@ -92,6 +98,11 @@ impl RedisFailure {
     }
 
     /// Whether the server has refused the connection, whatever its first command was.
+    /// Also true if a transaction was aborted for that reason.
+    pub fn is_out_of_memory(&self) -> bool {
+        self.answer.contains("OOM ")
+    }
+
     pub(super) fn is_max_clients_error(&self) -> bool {
         self.answer.contains(FULL)
     }
@@ -111,9 +122,8 @@ impl RedisFailure {
             && !self.is_max_clients_error()
         {
             let answer = &self.answer;
-            let text = format!(
-                "{answer}, expected settings that fit the server. Remedy: correct the sink's `url` or other keys"
-            );
+            let text = diagnosis!("{answer}, expected settings that fit the server")
+                .with_remedy("correct the sink's `url` or other keys");
             self.error = DeliveryError::refused(text);
             self.code = Some("SETTINGS".to_owned());
         }

@@ -13,7 +13,7 @@ mod unreplicated_writes;
 mod wire;
 
 pub use connection::{RedisConnection, reply_text};
-pub use failure::{NEEDS_MINID, RedisFailure};
+pub use failure::{MINID_REMEDY, NEEDS_MINID, RedisFailure};
 pub use nodes::{RedisNodes, hash_slot};
 pub use unreplicated_writes::spawn_replica_watch;
 pub use wire::PackedCommands;

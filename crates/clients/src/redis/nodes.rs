@@ -8,6 +8,7 @@ use rand::seq::SliceRandom;
 use redis::Value;
 use tailpost_config::{HostPort, RedisConfig, RedisTopology, cluster_hash_tag};
 use tailpost_core::delivery::DeliveryError;
+use tailpost_core::report::diagnosis;
 use tailpost_core::status::PipelineStatus;
 use tokio::time::timeout;
 
@@ -75,7 +76,8 @@ impl RedisNodes {
                 .iter()
                 .map(|address| Box::pin(self.ask_for_primary_of_key(address, login, key)));
             let Ok(answer) = timeout(2 * servers.connect_timeout, select_ok(questions)).await else {
-                let text = format!("no server of Redis {servers} says which is the primary. Remedy: start the servers");
+                let text = diagnosis!("no server of Redis {servers} says which is the primary")
+                    .with_remedy("start the servers");
                 return Err(DeliveryError::unavailable(text).into());
             };
             let ((mut address, slots), _) = answer?;
@@ -112,11 +114,14 @@ impl RedisNodes {
                     .run_command(&question)
                     .await?;
                 let primary = parse_node_address(&answer, address).ok_or_else(|| {
-                    DeliveryError::unavailable(format!(
-                        "sentinel {address} knows no primary `{}`, expected the name from its `sentinel monitor` \
-                         line. Remedy: correct `sentinel.master` of the sink",
-                        sentinel.master
-                    ))
+                    DeliveryError::unavailable(
+                        diagnosis!(
+                            "sentinel {address} knows no primary `{}`, expected the name from its `sentinel monitor` \
+                             line",
+                            sentinel.master
+                        )
+                        .with_remedy("correct `sentinel.master` of the sink"),
+                    )
                 })?;
                 Ok((primary, all_slots()))
             }
@@ -128,10 +133,8 @@ impl RedisNodes {
                 self.remember_nodes(ranges.iter().flat_map(|(_, nodes)| nodes));
                 let slot = hash_slot(key);
                 primary_for_slot(slot, &ranges).ok_or_else(|| {
-                    let text = format!(
-                        "no node of the cluster at {address} has slot {slot}. Remedy: start its nodes, or assign the \
-                         slot"
-                    );
+                    let text = diagnosis!("no node of the cluster at {address} has slot {slot}")
+                        .with_remedy("start its nodes, or assign the slot");
                     DeliveryError::unavailable(text).into()
                 })
             }

@@ -10,6 +10,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use tailpost_config::{HostPort, QueueServers, RedisDurability, RedisSentinel};
 use tailpost_core::delivery::DeliveryError;
+use tailpost_core::report::diagnosis;
 use tailpost_core::status::PipelineStatus;
 use tokio::time::{Instant, sleep_until, timeout};
 
@@ -114,10 +115,8 @@ impl Sentinels {
         if !is_lost {
             return Ok(());
         }
-        let text = format!(
-            "Redis {server} refuses {command}, so a fail-over could lose the last write. Remedy: allow the user \
-             `+info +wait` on every server"
-        );
+        let text = diagnosis!("Redis {server} refuses {command}, so a fail-over could lose the last write")
+            .with_remedy("allow the user `+info +wait` on every server");
         Err(DeliveryError::refused(text).into())
     }
 
@@ -147,10 +146,12 @@ impl Sentinels {
             report_writes_lost_in_failover(status, server, info);
         }
         if let Some(replicas) = views.iter().find_map(|view| view.missed_replicas.as_ref()) {
-            return Err(RedisFailure::too_few_replicas(DeliveryError::unavailable(format!(
-                "a replica lacks the last write to Redis {server}, and the sentinels may promote it ({replicas}). \
-                 Remedy: let it catch up directly from that server, stop it, or set its `replica-priority` to 0"
-            ))));
+            return Err(RedisFailure::too_few_replicas(DeliveryError::unavailable(
+                diagnosis!(
+                    "a replica lacks the last write to Redis {server}, and the sentinels may promote it ({replicas})"
+                )
+                .with_remedy("let it catch up directly from that server, stop it, or set its `replica-priority` to 0"),
+            )));
         }
         Ok(views.iter().all(|view| view.replicas <= copies.unwrap_or(0) as u64))
     }
@@ -196,8 +197,8 @@ impl Sentinels {
         let mut views: Vec<SentinelView> = join_all(asked).await.into_iter().flatten().collect();
         if views.is_empty() {
             self.links.lock().unwrap_or_else(PoisonError::into_inner).clear();
-            let text =
-                format!("no sentinel confirms that Redis {server} is still the primary. Remedy: start the sentinels");
+            let text = diagnosis!("no sentinel confirms that Redis {server} is still the primary")
+                .with_remedy("start the sentinels");
             return Err(DeliveryError::unavailable(text).into());
         }
         let newest = views.iter().map(|view| view.epoch).max();

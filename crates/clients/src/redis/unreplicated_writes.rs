@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tailpost_config::{HostPort, RedisConfig, RedisDurability, RedisTopology};
+use tailpost_core::report::{diagnosis, log_failure};
 use tailpost_core::status::{AcknowledgedWrites, PipelineStatus, ReplicationRisk, TargetLoss};
 use tokio_util::task::AbortOnDropHandle;
 
@@ -31,12 +32,18 @@ pub(super) fn track_unreplicated_writes(
     if is_first {
         // The state folder may be lost with this time, so the log must have it for a replay.
         let since = since.map_or("the start of this process".to_owned(), |since| format!("{since:.0}"));
-        tracing::warn!(
+        log_failure!(
+            warn,
+            diagnosis!(
+                "a replica of Redis {server} is stopped or hidden, and lacks the events since {since} or earlier. A \
+                 fail-over to it loses them"
+            )
+            .with_remedy(
+                "let it reach `master_link_status:up` before a fail-over, or set `wait_for_replicas` to the number of \
+                 all replicas"
+            ),
             name = status.name,
-            sink = status.sink,
-            "a replica of Redis {server} is stopped or hidden, and lacks the events since {since} or earlier. A \
-             fail-over to it loses them. Remedy: let it reach `master_link_status:up` before a fail-over, or set \
-             `wait_for_replicas` to the number of all replicas"
+            sink = status.sink
         );
     }
     let since = since.map(jiff::Timestamp::as_second);

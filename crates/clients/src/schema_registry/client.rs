@@ -15,6 +15,7 @@ use tailpost_config::pipeline::RegistryLogin;
 use tailpost_config::{HttpAuth, SchemaRegistry};
 use tailpost_core::delivery::DeliveryErrorKind;
 use tailpost_core::report::error_text::{error_chain, one_line_excerpt};
+use tailpost_core::report::{Diagnosis, Failure};
 
 use super::{RegistryError, token};
 use crate::http;
@@ -76,16 +77,16 @@ fn describe_denial(path: &[&str], fault: Option<RegistryErrorBody>) -> String {
 
 impl RegistryClient {
     pub fn new(config: &Arc<SchemaRegistry>) -> Result<Self, RegistryError> {
-        let set_up = |cause: String| RegistryError::SetUp {
+        let set_up = |cause: Diagnosis| RegistryError::SetUp {
             url: config.url.to_string(),
             cause,
         };
-        let builder = http::client_builder_with_tls(&config.tls).map_err(|error| set_up(error_chain(&error)))?;
+        let builder = http::client_builder_with_tls(&config.tls).map_err(|error| set_up(error.diagnosis()))?;
         let http = builder
             .timeout(config.timing.timeout)
             .connect_timeout(CONNECT_TIMEOUT)
             .build()
-            .map_err(|error| set_up(error_chain(&error)))?;
+            .map_err(|error| set_up(error_chain(&error).into()))?;
         Ok(Self {
             http,
             config: Arc::clone(config),

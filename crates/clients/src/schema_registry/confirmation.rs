@@ -10,6 +10,7 @@ use hashlink::LruCache;
 use tailpost_config::{Pipeline, SchemaFormat, SchemaRegistry};
 use tailpost_core::receipt::SchemaRef;
 use tailpost_core::report::error_text::one_line_excerpt;
+use tailpost_core::report::{diagnosis, log_failure};
 use tailpost_core::status::PipelineStatus;
 
 use super::cache::MAX_ANSWERS;
@@ -72,13 +73,18 @@ impl SchemaIdConfirmer {
                 is_registered = is_registered || encoding.confirm_id_or_stop_using_it(&schema_ref, status).await?;
             }
             if !is_registered && self.logged_losses.insert(schema_ref.clone(), ()).is_none() {
-                tracing::warn!(
+                log_failure!(
+                    warn,
+                    diagnosis!(
+                        "published records have a schema id that no registry of the file's encodings confirms, so \
+                         they may be unreadable, and the clean-up keeps their rows"
+                    )
+                    .with_remedy(
+                        "restore the registry with its old ids, or send the rows again with `tailpost replay --kept`, \
+                         and replayed dead letters with `tailpost dlq replay --all --again`"
+                    ),
                     id = schema_ref.id,
-                    subject = one_line_excerpt(schema_ref.subject.as_bytes()),
-                    "published records have a schema id that no registry of the file's encodings confirms, so they may be \
-                 unreadable, and the clean-up keeps their rows. Remedy: restore the registry with its old ids, or send \
-                 the rows again with `tailpost replay --kept`, and replayed dead letters with `tailpost dlq replay \
-                 --all --again`"
+                    subject = one_line_excerpt(schema_ref.subject.as_bytes())
                 );
             }
             self.is_registered.insert(schema_ref, is_registered);

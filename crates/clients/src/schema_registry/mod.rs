@@ -33,6 +33,7 @@ pub use lookups::SchemaFetcher;
 use resolve::{SchemaName, SchemasByVersion, StoredSchema};
 use tailpost_config::syntax::schema_version::SchemaVersion;
 use tailpost_config::{SchemaFormat, SchemaRegistration, SchemaRegistry};
+use tailpost_core::report::{Diagnosis, Failure};
 use tailpost_encoding::{Encoder, RegistrySchemaId};
 
 /// The id of a schema that comes from no registry. A record with this id must never reach a target.
@@ -41,12 +42,11 @@ const MADE_UP_ID: RegistrySchemaId = RegistrySchemaId(0);
 pub const UNKNOWN_VERSION: u32 = 0;
 
 /// Why a schema could not be fetched.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error, Failure)]
 pub enum RegistryError {
-    #[error(
-        "schema registry {url} cannot be reached: {cause}. Remedy: start the registry, or correct \
-         `{key}` or `tls`"
-    )]
+    #[error("schema registry {url} cannot be reached: {cause}")]
+    #[remedy("start the registry, or correct `{key}` or `tls`")]
+    #[retry]
     Unreachable {
         url: String,
         key: &'static str,
@@ -54,13 +54,13 @@ pub enum RegistryError {
     },
     #[error(
         "schema registry {url} gave an invalid answer (HTTP status {code}), expected an answer of Confluent's Schema \
-         Registry API. Remedy: check that `{key}` points to a schema registry"
+         Registry API"
     )]
+    #[remedy("check that `{key}` points to a schema registry")]
+    #[retry]
     Foreign { url: String, key: &'static str, code: u16 },
-    #[error(
-        "schema registry {url} denies {right} access (HTTP status {code}){details}. Remedy: correct `{key}`, or \
-         give that user the right to {right}"
-    )]
+    #[error("schema registry {url} denies {right} access (HTTP status {code}){details}")]
+    #[remedy("correct `{key}`, or give that user the right to {right}")]
     Refused {
         url: String,
         key: &'static str,
@@ -71,54 +71,39 @@ pub enum RegistryError {
     },
     #[error(
         "version {version} of subject `{subject}` requires the rule {rule} of each writer, and tailpost applies no \
-         rules. Remedy: choose a `subject` or `version` without rules for writers, or publish these events with a \
-         serializer that applies them"
+         rules"
+    )]
+    #[remedy(
+        "choose a `subject` or `version` without rules for writers, or publish these events with a serializer that \
+         applies them"
     )]
     UnappliedRule {
         subject: String,
         version: u32,
         rule: String,
     },
-    #[error(
-        "schema registry {url} does not support {format} (its schema types are {types}). Remedy: use a registry \
-         that supports {format}"
-    )]
+    #[error("schema registry {url} does not support {format} (its schema types are {types})")]
+    #[remedy("use a registry that supports {format}")]
     UnsupportedFormat {
         url: String,
         format: SchemaFormat,
         types: String,
     },
-    #[error("cannot get a token for schema registry {url}: {cause}")]
+    #[error("cannot get a token for schema registry {url}: {}", cause.cause())]
+    #[retry(!is_refused)]
     NoToken {
         url: String,
-        cause: String,
+        cause: Diagnosis,
         is_refused: bool,
     },
-    #[error("the encoding's `schema` {fault}. Remedy: correct it in the pipeline file")]
+    #[error("the encoding's `schema` {fault}")]
+    #[remedy("correct it in the pipeline file")]
     UnusableText { fault: String },
-    #[error(
-        "the schema registry refuses the encoding's `schema` at {url} (HTTP status {code}): {reason}. Remedy: correct \
-         `schema`, or replace it with the `version` of a registered schema"
-    )]
+    #[error("the schema registry refuses the encoding's `schema` at {url} (HTTP status {code}): {reason}")]
+    #[remedy("correct `schema`, or replace it with the `version` of a registered schema")]
     RejectedText { url: String, code: u16, reason: String },
-    #[error("cannot set up the HTTP client for schema registry {url}: {cause}")]
-    SetUp { url: String, cause: String },
-}
-
-impl RegistryError {
-    /// Whether the error may go away without a person's action.
-    pub fn is_transient(&self) -> bool {
-        match self {
-            Self::Unreachable { .. } | Self::Foreign { .. } => true,
-            Self::NoToken { is_refused, .. } => !is_refused,
-            Self::Refused { .. }
-            | Self::UnsupportedFormat { .. }
-            | Self::UnappliedRule { .. }
-            | Self::UnusableText { .. }
-            | Self::RejectedText { .. }
-            | Self::SetUp { .. } => false,
-        }
-    }
+    #[error("cannot set up the HTTP client for schema registry {url}: {}", cause.cause())]
+    SetUp { url: String, cause: Diagnosis },
 }
 
 /// A registry, and the format that a processor or an encoding needs from it.

@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use tailpost_config::BackoffConfig;
+use tailpost_core::report::{Failure, log_failure};
 use tailpost_core::status::{PipelineStatus, RequiredAccess};
 use tokio::sync::Notify;
 
@@ -54,12 +55,12 @@ impl OutageReporter {
     pub(super) fn report_if_retryable(error: RegistryError, status: &PipelineStatus) -> Result<(), RegistryError> {
         let is_denial = matches!(error, RegistryError::Refused { .. } | RegistryError::NoToken { .. });
         let is_retried = error.is_transient()
-            || (is_denial && status.record_denial_if_allowed_to_wait(RequiredAccess::Registry, &error.to_string()));
+            || (is_denial && status.record_denial_if_allowed_to_wait(RequiredAccess::Registry, &error.diagnosis()));
         if !is_retried {
             return Err(error);
         }
-        if status.set_registry_problem(Some(error.to_string())) {
-            tracing::warn!(%error, "a request to the schema registry failed; retrying");
+        if status.set_registry_problem(Some(error.diagnosis())) {
+            log_failure!(warn, error = error, "a request to the schema registry failed; retrying");
         }
         Ok(())
     }

@@ -11,10 +11,6 @@
 
 mod legacy;
 
-use std::io;
-use std::path::{Path, PathBuf};
-use std::sync::Arc;
-
 use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::{
@@ -26,15 +22,18 @@ use rustls::server::ParsedCertificate;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme};
 use sha2::{Digest, Sha256, Sha384, Sha512};
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use tailpost_config::small_file::read_small_file;
 use tailpost_config::{QueueServers, SslMode, TlsSettings};
 use tailpost_core::delivery::DeliveryError;
-use tailpost_core::report::error_text::error_chain;
+use tailpost_core::report::Failure;
 use x509_cert::Certificate;
 use x509_cert::der::Decode;
 
 /// Why a TLS client could not be set up.
-#[derive(Debug, thiserror::Error)]
+#[derive(Debug, thiserror::Error, Failure)]
 pub enum TlsSetupError {
     #[error("cannot read the {what} file `{}`", path.display())]
     Read {
@@ -44,7 +43,8 @@ pub enum TlsSetupError {
     },
     #[error("the {what} file `{}` contains no certificate: expected PEM format", path.display())]
     Empty { what: &'static str, path: PathBuf },
-    #[error("this system has no root certificates. Remedy: set {option} to the file with the server's CA certificate")]
+    #[error("this system has no root certificates")]
+    #[remedy("set {option} to the file with the server's CA certificate")]
     NoSystemRoots { option: &'static str },
     #[error("cannot set up TLS")]
     Rustls(#[from] rustls::Error),
@@ -120,7 +120,7 @@ pub fn tls_config_for_queue_servers(servers: &QueueServers) -> Result<Option<Arc
         .as_ref()
         .map(|ssl| client_config_with_cluster_names(ssl, HTTP, hosts.collect()))
         .transpose();
-    config.map_err(|error| DeliveryError::refused(error_chain(&error)))
+    config.map_err(|error| DeliveryError::refused(error.diagnosis()))
 }
 
 /// Builds the TLS configuration of a client.

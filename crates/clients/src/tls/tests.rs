@@ -4,6 +4,7 @@ use std::fs;
 
 use rcgen::{BasicConstraints, CertificateParams, IsCa, KeyPair};
 use rustls::ServerConfig;
+use tailpost_core::report::Failure;
 use tempfile::TempDir;
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
@@ -119,6 +120,7 @@ fn the_error_for_an_unusable_certificate_file_names_the_file_and_the_option() {
     fs::write(&path, "no certificate").unwrap();
     let text = client_config(&ssl(SslMode::VerifyCa, Some(&path)), LIBPQ)
         .unwrap_err()
-        .to_string();
+        .diagnosis()
+        .line();
     assert!(text.contains("empty.crt") && text.contains("sslrootcert"), "{text}");
 }

@@ -8,6 +8,7 @@ pub(crate) mod text;
 use std::path::{Path, PathBuf};
 use std::{fmt, io};
 
+use tailpost_core::report::Diagnosis;
 use tailpost_core::report::plural::{agree, count_of};
 use thiserror::Error;
 
@@ -177,14 +178,14 @@ pub struct ConfigNote {
     pub file: PathBuf,
     pub place: Option<LineAndColumn>,
     pub path: String,
-    pub message: String,
+    pub message: Diagnosis,
     /// Whether a template probably gives wrong records. `check` counts such a note as a warning, and `run` logs it.
     pub is_lint: bool,
 }
 
 impl fmt::Display for ConfigNote {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write_located_message(f, &self.file, self.place, &self.path, &self.message)
+        write_located_message(f, &self.file, self.place, &self.path, &self.message.line())
     }
 }
 

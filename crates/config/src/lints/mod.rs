@@ -7,6 +7,8 @@ mod json;
 mod placeholders;
 pub(crate) mod yaml;
 
+use tailpost_core::report::{Diagnosis, diagnosis};
+
 use super::error::FileProblem;
 use super::syntax::template::is_change_metadata;
 
@@ -86,9 +88,9 @@ impl WrittenTemplate {
     }
 
     /// The warning with its remedy; `None` if the template looks right.
-    pub(crate) fn describe_lint(&self, columns: &[&str]) -> Option<String> {
+    pub(crate) fn describe_lint(&self, columns: &[&str]) -> Option<Diagnosis> {
         let (cause, remedy) = self.find_cause_and_remedy(columns, false)?;
-        Some(format!("{cause}. Remedy: {remedy}"))
+        Some(diagnosis!("{cause}").with_remedy(remedy))
     }
 
     /// Adds the corrected text to the problem for which this template was refused.

@@ -7,7 +7,7 @@ fn describe(key: &str, text: &str) -> Option<String> {
         path: format!("spec.sinks[0].config.{key}"),
         text: text.to_owned(),
     };
-    template.describe_lint(&["tenant", "status"])
+    template.describe_lint(&["tenant", "status"]).map(|lint| lint.line())
 }
 
 fn assert_corrected(key: &str, written: &str, corrected: &str) {

@@ -1,5 +1,6 @@
 //! Compares the fields that a pipeline file reads with the columns of an outbox table.
 
+use tailpost_core::report::{Diagnosis, diagnosis};
 use tailpost_core::row::NameCase;
 
 use super::referenced::{FieldPurpose, ReferencedField};
@@ -26,7 +27,7 @@ pub struct OutboxTable<'a> {
 pub struct UnsuitableColumn {
     pub name: String,
     /// Completes the words "the column", and has the remedy.
-    pub description: String,
+    pub description: Diagnosis,
     /// The severity if a record needs the column.
     pub severity: Severity,
 }
@@ -34,7 +35,7 @@ pub struct UnsuitableColumn {
 /// A difference between the pipeline file and an outbox table.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ColumnProblem {
-    pub text: String,
+    pub text: Diagnosis,
     pub severity: Severity,
 }
 
@@ -51,8 +52,8 @@ impl OutboxFields {
     /// Compares the table with the first outbox processor that takes it, and with the other processors and the sinks.
     pub fn column_problems(&self, table: OutboxTable<'_>) -> Vec<ColumnProblem> {
         let Some(processor) = self.processor_for_table(table.name_case, table.schema, table.name) else {
-            let text = "is taken by no outbox processor, so its events are unroutable. Remedy: add it to `tables` of an \
-                        outbox processor";
+            let text = diagnosis!("is taken by no outbox processor, so its events are unroutable")
+                .with_remedy("add it to `tables` of an outbox processor");
             // A file without any outbox processor gets a note when it is read.
             return Vec::from_iter(
                 (!self.processors.is_empty()).then(|| table.build_column_problem(Severity::FailsCheck, text)),
@@ -74,7 +75,7 @@ impl OutboxFields {
             let lints = self.describe_lints_with_columns(table.columns.iter().map(String::as_str));
             problems.extend(
                 lints
-                    .iter()
+                    .into_iter()
                     .map(|lint| table.build_column_problem(Severity::Warning, lint)),
             );
             return problems;
@@ -90,7 +91,7 @@ impl OutboxFields {
                 "has no column `{name}`, expected the table of `layout: {}`: correct the layout or the table's name",
                 layout.name()
             );
-            problems.push(table.build_column_problem(Severity::NotReady, &text));
+            problems.push(table.build_column_problem(Severity::NotReady, text));
         }
         let specific = processor.layout_options.layout_specific_fields(layout);
         let unpacked = [&TableLayout::FIELDS[..], specific, &[TableLayout::SCHEDULED]].concat();
@@ -105,9 +106,9 @@ impl OutboxFields {
 }
 
 impl OutboxTable<'_> {
-    fn build_column_problem(&self, severity: Severity, text: &str) -> ColumnProblem {
+    fn build_column_problem(&self, severity: Severity, text: impl Into<Diagnosis>) -> ColumnProblem {
         ColumnProblem {
-            text: format!("outbox `{}.{}` {text}", self.schema, self.name),
+            text: diagnosis!("outbox `{}.{}` {}", self.schema, self.name, text.into()),
             severity,
         }
     }
@@ -144,7 +145,7 @@ impl ProcessorFields {
             };
             Some(table.build_column_problem(
                 severity,
-                &format!("has the column `{}` {}", column.name, column.description),
+                diagnosis!("has the column `{}` {}", column.name, column.description),
             ))
         });
         problems.collect()
@@ -180,11 +181,10 @@ impl ProcessorFields {
             .iter()
             .find(|own| own.setting == standard && table.is_field_in_replication_log(own));
         if let (Some(renamed), "rules" | "where") = (renamed, field.setting.as_str()) {
-            let text = format!(
-                "has no column `{name}`, and masks and filters do not follow `columns`. Remedy: name `{}` in `{}` of {}",
-                renamed.name, field.setting, field.section
+            let text = diagnosis!("has no column `{name}`, and masks and filters do not follow `columns`").with_remedy(
+                format!("name `{}` in `{}` of {}", renamed.name, field.setting, field.section),
             );
-            return Some(table.build_column_problem(Severity::FailsCheck, &text));
+            return Some(table.build_column_problem(Severity::FailsCheck, text));
         }
         let is_unlogged = table.unlogged.iter().any(|column| field.reads_column(column));
         // A standard field is corrected in `columns`, wherever the outbox processor or a sink uses it.
@@ -251,9 +251,12 @@ impl ProcessorFields {
         } else {
             ""
         };
-        Some(table.build_column_problem(
-            severity,
-            &format!("{found}{effect}. Remedy: {publish}name {column} in `{setting}` of {section}{condition}"),
-        ))
+        Some(
+            table.build_column_problem(
+                severity,
+                diagnosis!("{found}{effect}")
+                    .with_remedy(format!("{publish}name {column} in `{setting}` of {section}{condition}")),
+            ),
+        )
     }
 }

@@ -4,6 +4,7 @@ mod comparison;
 mod referenced;
 
 pub use comparison::{ColumnProblem, OutboxTable, Severity, UnsuitableColumn};
+use tailpost_core::report::{Diagnosis, diagnosis};
 use tailpost_core::row::{NameCase, Table};
 use tailpost_core::time::time_format::TimeFormat;
 
@@ -130,7 +131,7 @@ impl OutboxFields {
     }
 
     /// The lints of templates that only a table's columns show. Each text follows the table's name.
-    pub fn describe_lints_with_columns<'c>(&'c self, columns: impl Iterator<Item = &'c str>) -> Vec<String> {
+    pub fn describe_lints_with_columns<'c>(&'c self, columns: impl Iterator<Item = &'c str>) -> Vec<Diagnosis> {
         let named = self.field_names();
         let all = Vec::from_iter(columns.chain(named.iter().copied()));
         let unsuspected = self
@@ -139,7 +140,7 @@ impl OutboxFields {
             .filter(|template| template.describe_lint(&named).is_none());
         let lints = unsuspected.filter_map(|template| {
             let lint = template.describe_lint(&all)?;
-            Some(format!(
+            Some(diagnosis!(
                 "has a column that `{}` names but does not read: {lint}",
                 template.path
             ))

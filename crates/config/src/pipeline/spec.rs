@@ -4,6 +4,8 @@ use std::mem::take;
 use std::sync::Arc;
 use std::time::Duration;
 
+use tailpost_core::report::diagnosis;
+
 use super::checkpoint::{self, ParsedCheckpointConfig};
 use super::error_policies::{self, ErrorPolicyKeys};
 use super::processors::{self, order};
@@ -103,7 +105,7 @@ fn define_journal_key() -> ConfigKey<()> {
     let anything = ConfigValueParser::new(ValueDescription::Anything, |reader, field| {
         reader.add_warning(
             field,
-            format!("{IGNORED}. Remedy: to keep the events that fail, set `spec.dead_letter`"),
+            diagnosis!("{IGNORED}").with_remedy("to keep the events that fail, set `spec.dead_letter`"),
         );
         Ok(())
     });

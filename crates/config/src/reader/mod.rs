@@ -9,6 +9,8 @@ use std::fmt;
 use std::ops::Deref;
 use std::path::Path;
 
+use tailpost_core::report::Diagnosis;
+
 use super::document::{DocumentNode, NodeValue};
 use super::environment::Environment;
 use super::error::FileProblem;
@@ -165,7 +167,7 @@ pub(crate) struct ConfigReader<'e> {
     pub(crate) folder: &'e Path,
     pub(crate) version: ApiVersion,
     pub(crate) violations: Vec<UnlocatedFinding<FileProblem>>,
-    pub(crate) notes: Vec<UnlocatedFinding<String>>,
+    pub(crate) notes: Vec<UnlocatedFinding<Diagnosis>>,
     pub(crate) facts: CrossKeyCheckState,
     /// The text for missing variables and files, while a value is being read with one.
     pub(crate) dummy_value: Option<DummyValuePattern>,
@@ -239,7 +241,7 @@ impl<'e> ConfigReader<'e> {
         self.report_at_key(field, FileProblem::Refused { message })
     }
 
-    pub(crate) fn add_warning(&mut self, field: &KeyLocation, message: impl Into<String>) {
+    pub(crate) fn add_warning(&mut self, field: &KeyLocation, message: impl Into<Diagnosis>) {
         self.notes.push(UnlocatedFinding {
             number: field.key,
             path: field.path.clone(),

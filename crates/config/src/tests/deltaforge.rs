@@ -168,7 +168,7 @@ fn a_deltaforge_file_gets_the_lines_that_keep_its_partitions_and_its_header_unti
             .notes;
         assert_eq!(notes.len(), lines.len(), "{notes:?}");
         for (note, line) in notes.iter().zip(lines) {
-            assert!(note.message.contains(line), "{note}");
+            assert!(note.message.line().contains(line), "{note}");
         }
     }
 }

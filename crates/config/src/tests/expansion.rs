@@ -121,7 +121,7 @@ fn an_upper_case_placeholder_in_a_tailpost_template_ignores_the_environment() {
     let text = with("${aggregate_type}", "${REGION}");
     let loaded = load_with(&text, &variables).unwrap();
     assert_eq!(topic(&loaded), "${REGION}.${event_type}");
-    assert!(loaded.notes[0].message.contains("write `${env:REGION}`"));
+    assert!(loaded.notes[0].message.line().contains("write `${env:REGION}`"));
 }
 
 fn with_http_sink(url: &str) -> String {
@@ -135,7 +135,7 @@ fn an_environment_variable_in_a_template_without_the_env_prefix_gets_a_hint_to_a
     }
     for template in ["events.fallback", "${event_type}"] {
         let notes = loaded(&ours().replace(template, "${HOOK_TOKEN}")).notes;
-        assert!(notes[0].message.contains("write `${env:HOOK_TOKEN}`"));
+        assert!(notes[0].message.line().contains("write `${env:HOOK_TOKEN}`"));
     }
 }
 
@@ -145,6 +145,11 @@ fn a_url_with_a_port_in_place_of_its_host_gets_a_warning() {
         with_http_sink("http://8080/events"),
         ours().replace("${POSTGRES_DSN}", "postgres://app@5432/shop"),
     ] {
-        assert!(loaded(&text).notes[0].message.contains("a port in place of its host"));
+        assert!(
+            loaded(&text).notes[0]
+                .message
+                .line()
+                .contains("a port in place of its host")
+        );
     }
 }

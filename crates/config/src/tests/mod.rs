@@ -91,7 +91,7 @@ fn load_with(text: &str, environment: &BTreeMap<String, String>) -> Result<Loade
     let mut loaded = load_text(Path::new("orders.yaml"), text, environment)?;
     loaded
         .notes
-        .retain(|note| !note.message.starts_with("unlike DeltaForge"));
+        .retain(|note| !note.message.line().starts_with("unlike DeltaForge"));
     Ok(loaded)
 }
 

@@ -182,7 +182,7 @@ fn validating_without_secrets_reports_each_missing_value_as_not_checked_instead_
             .unwrap_or_else(|error| panic!("{error}\n{text}"))
             .notes;
         assert!(
-            notes.len() >= 2 && notes.iter().all(|note| note.message.starts_with("not checked")),
+            notes.len() >= 2 && notes.iter().all(|note| note.message.line().starts_with("not checked")),
             "{notes:?}"
         );
     }

@@ -2,22 +2,21 @@
 
 use std::error::Error;
 
-use super::diagnosis::Diagnosis;
-
-/// Formats an error and its causes on one line, without repeating a cause. The remedy comes last.
+/// Formats an error and its causes on one line, without repeating a cause. For a [`Failure`](super::Failure), call
+/// `diagnosis` instead, which keeps the remedies.
 pub fn error_chain(error: &dyn Error) -> String {
-    let mut text = Diagnosis::from_message(error);
+    let mut text = error.to_string();
     let mut cause = error.source();
     while let Some(error) = cause {
-        let next = Diagnosis::from_message(error);
+        let next = error.to_string();
         // Some libraries' errors repeat their cause in their own text.
-        if !text.cause.ends_with(&next.cause) {
-            text = text.append_cause_and_remedy(": ", next);
+        if !text.ends_with(&next) {
+            text = format!("{text}: {next}");
         }
         cause = error.source();
     }
     // An error text from a server can span several lines, so join them.
-    text.to_string().lines().map(str::trim).collect::<Vec<_>>().join(" ")
+    text.lines().map(str::trim).collect::<Vec<_>>().join(" ")
 }
 
 /// Maximum number of bytes of another program's answer to show in an error.

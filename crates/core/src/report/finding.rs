@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use super::diagnosis::Diagnosis;
+use super::{Diagnosis, diagnosis, log_failure};
 
 /// One line in the output of `tailpost check`.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -36,30 +36,30 @@ impl FindingLevel {
 impl Finding {
     /// Writes the finding as a warning into the log of a running pipeline.
     pub fn log(&self) {
-        tracing::warn!("{}: {}", self.subject, self.diagnosis);
+        log_failure!(warn, diagnosis!("{}: {}", self.subject, self.diagnosis));
     }
 
-    pub fn good(subject: impl Into<String>, text: impl Into<String>) -> Self {
+    pub fn good(subject: impl Into<String>, text: impl Into<Diagnosis>) -> Self {
         Self {
             verdict: FindingLevel::Good,
             subject: subject.into(),
-            diagnosis: Diagnosis::from_message(text.into()),
+            diagnosis: text.into(),
         }
     }
 
-    pub fn warning(subject: impl Into<String>, text: impl Into<String>) -> Self {
+    pub fn warning(subject: impl Into<String>, text: impl Into<Diagnosis>) -> Self {
         Self {
             verdict: FindingLevel::Warning,
             subject: subject.into(),
-            diagnosis: Diagnosis::from_message(text.into()),
+            diagnosis: text.into(),
         }
     }
 
-    pub fn bad(subject: impl Into<String>, text: impl Into<String>) -> Self {
+    pub fn bad(subject: impl Into<String>, text: impl Into<Diagnosis>) -> Self {
         Self {
             verdict: FindingLevel::Bad,
             subject: subject.into(),
-            diagnosis: Diagnosis::from_message(text.into()),
+            diagnosis: text.into(),
         }
     }
 }
@@ -67,6 +67,6 @@ impl Finding {
 impl fmt::Display for Finding {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let verdict = self.verdict.label();
-        write!(f, "{verdict:4}  {}: {}", self.subject, self.diagnosis)
+        write!(f, "{verdict:4}  {}: {}", self.subject, self.diagnosis.line())
     }
 }

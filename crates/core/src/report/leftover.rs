@@ -1,5 +1,7 @@
 //! The things that a pipeline has left on servers and on disk.
 
+use crate::report::Diagnosis;
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum LeftoverKind {
@@ -24,20 +26,20 @@ pub struct Leftover<Step> {
 
 #[derive(Debug, Clone)]
 pub struct ReasonToKeep {
-    pub reason: String,
+    pub reason: Diagnosis,
     /// The statement or command with which a person can remove the thing; `None` if it must stay.
     pub statement: Option<String>,
 }
 
 impl ReasonToKeep {
-    pub fn still_needed(reason: impl Into<String>) -> Self {
+    pub fn still_needed(reason: impl Into<Diagnosis>) -> Self {
         Self {
             reason: reason.into(),
             statement: None,
         }
     }
 
-    pub fn needs_manual_removal(reason: impl Into<String>, statement: impl Into<String>) -> Self {
+    pub fn needs_manual_removal(reason: impl Into<Diagnosis>, statement: impl Into<String>) -> Self {
         Self {
             reason: reason.into(),
             statement: Some(statement.into()),

@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{PipelineStatus, StatusFields, Totals};
+use crate::report::Diagnosis;
 
 /// A login or a right that a pipeline needs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -29,7 +30,7 @@ pub(super) struct AccessHistory {
     /// The logins and rights that have worked, or that are waited for anyway.
     awaited: BTreeSet<RequiredAccess>,
     /// The refusals that the pipeline is waiting for.
-    pub(super) denied: BTreeMap<RequiredAccess, String>,
+    pub(super) denied: BTreeMap<RequiredAccess, Diagnosis>,
 }
 
 impl AccessHistory {
@@ -45,7 +46,7 @@ impl AccessHistory {
 }
 
 impl StatusFields {
-    pub(super) fn access_denied_reasons(&self) -> impl Iterator<Item = &String> {
+    pub(super) fn access_denied_reasons(&self) -> impl Iterator<Item = &Diagnosis> {
         let retried = self.sink_retry.iter().filter(|(retry, _)| retry.is_denied);
         self.access.denied.values().chain(retried.map(|(_, reason)| reason))
     }
@@ -98,7 +99,7 @@ impl PipelineStatus {
     }
 
     /// Returns true if the pipeline waits for this refusal to end. The status then shows it until the access works.
-    pub fn record_denial_if_allowed_to_wait(&self, access: RequiredAccess, reason: &str) -> bool {
+    pub fn record_denial_if_allowed_to_wait(&self, access: RequiredAccess, reason: &Diagnosis) -> bool {
         let waits = self.would_wait_for_access(access);
         if waits {
             self.lock_fields().access.denied.insert(access, reason.to_owned());
@@ -107,7 +108,7 @@ impl PipelineStatus {
     }
 
     /// Sets or clears the refusal of a task beside the delivery. Such a task always tries again.
-    pub fn set_access_denied(&self, access: RequiredAccess, reason: Option<String>) {
+    pub fn set_access_denied(&self, access: RequiredAccess, reason: Option<Diagnosis>) {
         match reason {
             Some(reason) => _ = self.lock_fields().access.denied.insert(access, reason),
             None => self.clear_access_denied(access),

@@ -3,17 +3,18 @@
 use std::time::SystemTime;
 
 use super::State;
+use crate::report::{Diagnosis, diagnosis};
 
 /// The streams that have failed since the source last got further, or was at the end of the log.
 #[derive(Debug, Clone)]
 pub(crate) struct FailedStreams {
     count: u32,
     first_at: SystemTime,
-    last_error: String,
+    last_error: Diagnosis,
 }
 
 impl FailedStreams {
-    pub(super) fn add_failure(earlier: Option<Self>, error: &str) -> Self {
+    pub(super) fn add_failure(earlier: Option<Self>, error: &Diagnosis) -> Self {
         Self {
             count: earlier.as_ref().map_or(1, |earlier| earlier.count.saturating_add(1)),
             first_at: earlier.map_or_else(SystemTime::now, |earlier| earlier.first_at),
@@ -26,9 +27,10 @@ impl FailedStreams {
         let shown = match state {
             _ if self.count < 2 => return None,
             State::Starting | State::Streaming => State::Waiting {
-                reason: format!(
+                reason: diagnosis!(
                     "{} attempts have failed at the same place: {}",
-                    self.count, self.last_error
+                    self.count,
+                    self.last_error
                 ),
             },
             State::Waiting { .. } => state.clone(),

@@ -5,6 +5,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+use crate::report::Diagnosis;
 use crate::scope::Scope;
 
 /// The names of some pipelines.
@@ -32,7 +33,7 @@ pub struct GroupView {
     /// Whether Kafka is assigning the pipelines anew. It does not say who has which pipeline meanwhile.
     pub rebalancing: bool,
     /// Why a pipeline may be running nowhere, or could not be taken over; `None` if the group works.
-    pub not_ready_because: Option<String>,
+    pub not_ready_because: Option<Diagnosis>,
     /// The pipelines whose files are not the same on all members.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub differing_files: Vec<FileDifference>,
@@ -66,7 +67,7 @@ pub struct FileVersion {
 }
 
 impl FileDifference {
-    pub const REMEDY: &str = "This is normal during a roll-out; otherwise give each machine the same file";
+    pub const REMEDY: &str = "give each machine the same file, unless a roll-out is under way";
 }
 
 impl fmt::Display for FileDifference {

@@ -44,6 +44,7 @@ use crate::batch::LogBatch;
 use crate::histogram::Histogram;
 use crate::position::{DisplayPosition, Position};
 use crate::progress::WatermarkProgress;
+use crate::report::{Diagnosis, log_failure};
 use crate::status::log_progress::LogProgress;
 use crate::status::notices::DeadLetterNotices;
 pub use crate::status::overlap::LastRun;
@@ -99,16 +100,16 @@ pub struct StatusFields {
     since: SystemTime,
     paused_since: Option<SystemTime>,
     /// The sink's current problem, if any.
-    sink_trouble: Option<String>,
+    sink_trouble: Option<Diagnosis>,
     /// Summary of the deliveries that the sink is retrying, with an error text.
-    sink_retry: Option<(SinkRetry, String)>,
+    sink_retry: Option<(SinkRetry, Diagnosis)>,
     oldest: Option<WaitingEvent>,
     retried_events: Vec<Arc<FailedAttempts>>,
     recent_events: Arc<events::RecentEvents>,
     busy_key: Option<BusyKey>,
-    sink_warning: Option<String>,
+    sink_warning: Option<Diagnosis>,
     /// Why an optional sink or a quorum member is not running at the moment.
-    sink_gone: Option<String>,
+    sink_gone: Option<Diagnosis>,
     /// Whether that sink has ended for good.
     has_sink_failed: bool,
     target_loss: Option<TargetLoss>,
@@ -120,24 +121,24 @@ pub struct StatusFields {
     replicas_complete_at: Option<jiff::Timestamp>,
     /// How many producers a Kafka sink uses.
     producers: Option<usize>,
-    checkpoint_trouble: Option<String>,
-    audit_trouble: Option<String>,
+    checkpoint_trouble: Option<Diagnosis>,
+    audit_trouble: Option<Diagnosis>,
     /// Why a schema registry does not answer.
-    registry_trouble: Option<String>,
+    registry_trouble: Option<Diagnosis>,
     /// Why no events arrive although the source is streaming.
-    pub(crate) source_trouble: Option<String>,
+    pub(crate) source_trouble: Option<Diagnosis>,
     pub(crate) failed_streams: Option<failed_streams::FailedStreams>,
     /// Why a step of the source's start takes long.
-    pub(crate) start_obstacle: Option<String>,
+    pub(crate) start_obstacle: Option<Diagnosis>,
     /// One message for each selected table whose changes do not arrive as the pipeline file specifies.
-    pub not_captured: Vec<String>,
+    pub not_captured: Vec<Diagnosis>,
     /// What the pipeline file leaves out of the checkpoint's selection, with the remedy.
-    pub left_out: Option<String>,
+    pub left_out: Option<Diagnosis>,
     /// Whether the checkpoint says that such events were skipped.
     has_left_out: bool,
     access: access::AccessHistory,
     refusals: refusals::RefusalStreak,
-    last_error: Option<(String, SystemTime)>,
+    last_error: Option<(Diagnosis, SystemTime)>,
     /// The latest wait before a restart. `attempts` counts the restarts in a row.
     retry: Option<RestartWait>,
     attempts: u32,
@@ -170,7 +171,7 @@ pub struct StatusFields {
 }
 
 impl StatusFields {
-    pub(crate) fn set_last_error(&mut self, text: &str) {
+    pub(crate) fn set_last_error(&mut self, text: &Diagnosis) {
         self.last_error = Some((text.to_owned(), SystemTime::now()));
     }
 
@@ -443,7 +444,7 @@ impl PipelineStatus {
     }
 
     /// Notes that a stream of the source has begun, and has then failed.
-    pub fn record_failed_stream(&self, error: &str) {
+    pub fn record_failed_stream(&self, error: &Diagnosis) {
         let mut inner = self.lock_fields();
         inner.failed_streams = Some(failed_streams::FailedStreams::add_failure(
             inner.failed_streams.take(),
@@ -608,7 +609,7 @@ impl PipelineStatus {
             inner.refusals = refusals::RefusalStreak::default();
         } else if let Some(warning) = inner.refusals.take_unlogged_warning() {
             drop(inner);
-            tracing::warn!("{warning}");
+            log_failure!(warn, warning);
         }
     }
 

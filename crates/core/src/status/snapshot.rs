@@ -9,6 +9,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use super::{BusyKey, DeadLetterCounts, OldestEvent, OutboxSize, PipelineStatus, RequiredAccess, StatusFields, Totals};
 use crate::histogram::Histogram;
 use crate::position::{DisplayPosition, Position};
+use crate::report::{Diagnosis, diagnosis};
 use crate::sequence_fault::SequenceFault;
 use crate::status::source_view::RetainedLog;
 use crate::status::stall::{Circumstances, Stall, judge_progress};
@@ -20,20 +21,20 @@ use crate::status::state::{NotReady, PartProblems, PipelinePart, RestartWait, Si
 pub struct StatusSnapshot {
     pub state: State,
     pub since: SystemTime,
-    pub ready: Result<(), String>,
+    pub ready: Result<(), Diagnosis>,
     /// The reasons why the pipeline is not ready, each with the part that it concerns.
     pub not_ready: Vec<NotReady>,
-    pub not_captured: Vec<String>,
+    pub not_captured: Vec<Diagnosis>,
     /// The refusals of logins and rights that have worked before.
-    pub denied: Vec<String>,
+    pub denied: Vec<Diagnosis>,
     /// What the pipeline file leaves out of the checkpoint's selection, with the remedy.
-    pub left_out: Option<String>,
+    pub left_out: Option<Diagnosis>,
     /// Whether such events were skipped before the present connection.
     pub left_out_earlier: bool,
     pub paused: bool,
     /// Whether all relays have stopped sending, because they are paused or have ended.
     pub rests: bool,
-    pub last_error: Option<String>,
+    pub last_error: Option<Diagnosis>,
     pub last_error_at: Option<SystemTime>,
     /// The pending restart; set only while the pipeline is waiting for it.
     pub retry: Option<RestartWait>,
@@ -91,13 +92,13 @@ pub struct SinkSnapshot {
     pub id: String,
     pub required: bool,
     /// Why the sink is not accepting records at the moment; `None` if it is healthy.
-    pub trouble: Option<String>,
+    pub trouble: Option<Diagnosis>,
     /// Whether a sink that is not required has ended for good.
     pub has_failed: bool,
     /// Set while the target refuses every event in the same way.
-    pub refuses_all: Option<String>,
+    pub refuses_all: Option<Diagnosis>,
     pub busy_key: Option<BusyKey>,
-    pub warning: Option<String>,
+    pub warning: Option<Diagnosis>,
     /// Summary of the deliveries that the sink is retrying.
     pub retry: Option<SinkRetry>,
     /// Whether the sink has no problem other than retries.
@@ -154,7 +155,7 @@ impl PipelineStatus {
             .map(|loss| self.describe_data_lost_by_target(loss));
         let trouble = loss.as_ref().or(other_trouble).or(retry.map(|(_, reason)| reason));
         SinkSnapshot {
-            oldest_event: self.oldest_waiting_event(inner, other_trouble.map(String::as_str)),
+            oldest_event: self.oldest_waiting_event(inner, other_trouble),
             id: self.sink.clone(),
             required: self.required,
             only_retries: other_trouble.is_none() && inner.target_loss.is_none(),
@@ -232,7 +233,7 @@ impl PipelineStatus {
     }
 
     /// Describes the sink problems that keep the pipeline's position from advancing.
-    fn describe_blocking_sink_problems(&self, sinks: &[SinkSnapshot], max_attempts: Option<u32>) -> Option<String> {
+    fn describe_blocking_sink_problems(&self, sinks: &[SinkSnapshot], max_attempts: Option<u32>) -> Option<Diagnosis> {
         let told = |sink: &SinkSnapshot| {
             let trouble = sink
                 .trouble
@@ -240,16 +241,16 @@ impl PipelineStatus {
                 .filter(|_| !sink.has_only_tolerated_retries(max_attempts))?;
             Some(match sinks.len() {
                 1 => trouble,
-                _ => format!("sink `{}`: {trouble}", sink.id),
+                _ => diagnosis!("sink `{}`: {trouble}", sink.id),
             })
         };
         let Some(size) = self.quorum else {
             return sinks.iter().filter(|sink| sink.required).find_map(told);
         };
-        let troubles: Vec<String> = sinks.iter().filter_map(told).collect();
+        let troubles: Vec<Diagnosis> = sinks.iter().filter_map(told).collect();
         let well = sinks.len() - troubles.len();
-        let troubles = troubles.join("; ");
-        (well < size).then(|| format!("`commit_policy` needs {size} working sinks, but has only {well}: {troubles}"))
+        let troubles = Diagnosis::join(troubles, "; ");
+        (well < size).then(|| diagnosis!("`commit_policy` needs {size} working sinks, but has only {well}: {troubles}"))
     }
 
     /// Takes a snapshot in which any problem of a sink that the checkpoint waits for makes the pipeline not ready.
@@ -296,14 +297,14 @@ impl PipelineStatus {
             all_sinks.denied.clear();
         }
         let troubles = PartProblems {
-            source: inner.source_trouble.as_deref(),
+            source: inner.source_trouble.as_ref(),
             is_source_waiting_for_room: inner.is_source_waiting_for_room,
-            start_obstacle: inner.start_obstacle.as_deref(),
+            start_obstacle: inner.start_obstacle.as_ref(),
             not_captured: &inner.not_captured,
-            sink: trouble_of_sinks.as_deref(),
-            checkpoint: inner.checkpoint_trouble.as_deref(),
-            audit: inner.audit_trouble.as_deref(),
-            registry: registry_trouble.as_deref(),
+            sink: trouble_of_sinks.as_ref(),
+            checkpoint: inner.checkpoint_trouble.as_ref(),
+            audit: inner.audit_trouble.as_ref(),
+            registry: registry_trouble.as_ref(),
         };
         let is_paused = state == State::Paused;
         let (working, _) = inner.working_state();
@@ -366,13 +367,13 @@ impl PipelineStatus {
 /// The figures that a snapshot shows for all sinks together.
 #[derive(Default)]
 struct SumOfSinks {
-    denied: Vec<String>,
+    denied: Vec<Diagnosis>,
     dead_lettered: BTreeMap<&'static str, u64>,
     dead_letters_of_late: u64,
     sequence_faults: BTreeMap<SequenceFault, u64>,
     key_conflicts: u64,
     retry_delays: Histogram,
-    last_error: Option<(String, SystemTime)>,
+    last_error: Option<(Diagnosis, SystemTime)>,
 }
 
 impl SumOfSinks {

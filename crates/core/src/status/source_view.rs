@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{PipelineStatus, RequiredAccess, ResendOverlap, SourceEvidence, State};
 use crate::position::{DisplayPosition, LogCoordinates};
+use crate::report::{Diagnosis, log_failure};
 
 /// How much log the database server retains, as last observed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -77,6 +78,10 @@ impl SourceStatus {
         Self(status)
     }
 
+    pub fn is_dev(&self) -> bool {
+        self.0.is_dev()
+    }
+
     pub fn record_stream_start(&self) {
         self.0.record_stream_start();
     }
@@ -95,7 +100,7 @@ impl SourceStatus {
     }
 
     /// Enters the stand-by state, and logs it only if the state or its reason is new.
-    pub fn enter_stand_by(&self, reason: String) {
+    pub fn enter_stand_by(&self, reason: Diagnosis) {
         // A stand-by writes nothing, so it would never learn that these refusals have ended.
         for status in self.0.sink_statuses() {
             for access in [
@@ -110,26 +115,26 @@ impl SourceStatus {
         // The state comes first: a script that has read the log line may ask for it at once.
         self.0.enter_state(State::StandBy { reason: reason.clone() });
         if is_new {
-            tracing::warn!(reason, "standing by");
+            log_failure!(warn, reason = reason, "standing by");
         }
     }
 
     /// Logs why a step of the start waits. The pipeline is not ready for that reason while the result lives.
-    pub fn report_why_start_waits(&self, reason: String) -> StartObstacle<'_> {
+    pub fn report_why_start_waits(&self, reason: Diagnosis) -> StartObstacle<'_> {
         self.0.lock_fields().start_obstacle = Some(reason.clone());
-        tracing::warn!("{reason}");
+        log_failure!(warn, reason);
         StartObstacle(self)
     }
 
     /// Notes that the source has closed its connection until the relay has room.
-    pub fn set_waiting(&self, reason: String) {
+    pub fn set_waiting(&self, reason: Diagnosis) {
         self.0.enter_state(State::Waiting { reason });
         self.0.lock_fields().is_source_waiting_for_room = true;
     }
 
     /// Sets or clears the reason why no events arrive although the log advances. The reason survives reconnects.
     /// Returns true if it has changed.
-    pub fn set_stall_reason(&self, trouble: Option<String>) -> bool {
+    pub fn set_stall_reason(&self, trouble: Option<Diagnosis>) -> bool {
         let mut inner = self.0.lock_fields();
         if let Some(trouble) = &trouble {
             inner.set_last_error(trouble);
@@ -140,18 +145,18 @@ impl SourceStatus {
     }
 
     /// Shows a problem as the last error, without making the pipeline not ready.
-    pub fn set_last_error(&self, text: &str) {
+    pub fn set_last_error(&self, text: &Diagnosis) {
         self.0.lock_fields().set_last_error(text);
     }
 
     /// Replaces the list of selected tables whose changes do not arrive. The pipeline is ready only while it is empty.
-    pub fn set_uncaptured_tables(&self, lines: Vec<String>) {
+    pub fn set_uncaptured_tables(&self, lines: Vec<Diagnosis>) {
         self.0.lock_fields().not_captured = lines;
     }
 
     /// Sets or clears the warning that the pipeline file selects less than the checkpoint did. Returns true if it has
     /// changed. `has_left_out` says whether an earlier connection has skipped such events.
-    pub fn set_removed_patterns_warning(&self, warning: Option<String>, has_left_out: bool) -> bool {
+    pub fn set_removed_patterns_warning(&self, warning: Option<Diagnosis>, has_left_out: bool) -> bool {
         let mut inner = self.0.lock_fields();
         inner.has_left_out = has_left_out;
         std::mem::replace(&mut inner.left_out, warning.clone()) != warning

@@ -6,6 +6,7 @@
 use std::time::{Duration, Instant};
 
 use super::{NotReady, PipelinePart};
+use crate::report::diagnosis;
 
 /// A healthy source gives evidence within this time. An idle MongoDB is the slowest, with up to 20 seconds.
 const MAX_SILENCE: Duration = Duration::from_secs(30);
@@ -84,15 +85,15 @@ impl Stall {
     pub(super) fn to_not_ready(self) -> NotReady {
         let cause = match self.part {
             PipelinePart::Sink => {
-                "the oldest event is not acknowledged. Remedy: check the target and the network to it"
+                diagnosis!("the oldest event is not acknowledged").with_remedy("check the target and the network to it")
             }
-            PipelinePart::Checkpoint => "the checkpoint is not saved. Remedy: check its store and the network to it",
-            _ => {
-                "the source gets no further, and the database does not show that nothing waits. Remedy: look for restarts \
-                 in tailpost's log, and for locks that its queries wait for"
+            PipelinePart::Checkpoint => {
+                diagnosis!("the checkpoint is not saved").with_remedy("check its store and the network to it")
             }
+            _ => diagnosis!("the source gets no further, and the database does not show that nothing waits")
+                .with_remedy("look for restarts in tailpost's log, and for locks that its queries wait for"),
         };
-        NotReady::new(self.part, format!("no progress within `progress_timeout`: {cause}"))
+        NotReady::new(self.part, diagnosis!("no progress within `progress_timeout`: {cause}"))
     }
 }
 

@@ -4,7 +4,7 @@ use std::time::SystemTime;
 
 use serde::{Deserialize, Serialize};
 
-use crate::report::diagnosis::Diagnosis;
+use crate::report::{Diagnosis, diagnosis};
 
 /// The state of a pipeline.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -17,18 +17,18 @@ pub enum State {
     Paused,
     /// A temporary problem keeps the pipeline from streaming.
     Waiting {
-        reason: String,
+        reason: Diagnosis,
     },
     /// Another instance is reading the source, and this instance is waiting to take over.
     StandBy {
-        reason: String,
+        reason: Diagnosis,
     },
     Draining,
     /// The pipeline has ended as requested.
     Stopped,
     /// The pipeline has ended with an error, and an operator must act.
     Failed {
-        reason: String,
+        reason: Diagnosis,
     },
 }
 
@@ -89,36 +89,32 @@ impl PipelinePart {
     }
 }
 
-// A state's reason begins with one of these prefixes. `/status` has no field that tells it from a part's problem.
-const WAITING: &str = "waiting: ";
-const STANDING_BY: &str = "standing by: ";
-const FAILED: &str = "failed: ";
-
 /// Why a pipeline is not ready.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NotReady {
     pub part: PipelinePart,
-    /// The whole line, with the remedy.
-    pub reason: String,
-    /// Older versions omit this field.
+    pub reason: Diagnosis,
+    /// The remedy of `reason`, for readers of the JSON. Older versions omit this field.
     #[serde(default)]
     pub remedy: Option<String>,
+    /// The reason without the name of a state; `None` if nothing is wrong, as in a pause.
+    #[serde(skip)]
+    pub fault: Option<Diagnosis>,
 }
 
 impl NotReady {
-    pub fn new(part: PipelinePart, reason: String) -> Self {
-        let remedy = Diagnosis::from_message(&reason).remedy;
-        Self { part, reason, remedy }
+    pub fn new(part: PipelinePart, fault: Diagnosis) -> Self {
+        Self::with_reason(part, fault.clone(), Some(fault))
     }
 
-    /// False if the reason only names a state in which nothing is wrong.
-    pub fn is_fault(&self) -> bool {
-        !State::NAMES.contains(&self.reason.as_str()) && !self.reason.starts_with(STANDING_BY)
-    }
-
-    pub fn reason_without_state(&self) -> &str {
-        let rest = self.reason.strip_prefix(FAILED).or(self.reason.strip_prefix(WAITING));
-        rest.unwrap_or(&self.reason)
+    fn with_reason(part: PipelinePart, reason: Diagnosis, fault: Option<Diagnosis>) -> Self {
+        let remedy = reason.remedy();
+        Self {
+            part,
+            reason,
+            remedy,
+            fault,
+        }
     }
 }
 
@@ -151,14 +147,14 @@ pub struct SinkRetry {
 #[derive(Debug, Default)]
 pub(crate) struct PartProblems<'a> {
     /// Why no events arrive although the source is streaming.
-    pub(crate) source: Option<&'a str>,
+    pub(crate) source: Option<&'a Diagnosis>,
     pub(crate) is_source_waiting_for_room: bool,
-    pub(crate) start_obstacle: Option<&'a str>,
-    pub(crate) not_captured: &'a [String],
-    pub(crate) sink: Option<&'a str>,
-    pub(crate) checkpoint: Option<&'a str>,
-    pub(crate) audit: Option<&'a str>,
-    pub(crate) registry: Option<&'a str>,
+    pub(crate) start_obstacle: Option<&'a Diagnosis>,
+    pub(crate) not_captured: &'a [Diagnosis],
+    pub(crate) sink: Option<&'a Diagnosis>,
+    pub(crate) checkpoint: Option<&'a Diagnosis>,
+    pub(crate) audit: Option<&'a Diagnosis>,
+    pub(crate) registry: Option<&'a Diagnosis>,
 }
 
 /// Lists the reasons why a pipeline is not ready: first a pause, then its state, then the problems of its parts.
@@ -183,15 +179,19 @@ pub(crate) fn not_ready_reasons(
     } else {
         retry.map_or(PipelinePart::Source, |retry| retry.part)
     };
+    let harmless = |part, reason| NotReady::with_reason(part, reason, None);
+    let faulty = |part, fault: &Diagnosis| {
+        NotReady::with_reason(part, diagnosis!("{}: {fault}", state.name()), Some(fault.clone()))
+    };
     let of_state = match state {
         State::Streaming | State::Paused => None,
-        State::Starting => Some((PipelinePart::Source, state.name().to_owned())),
-        State::Waiting { reason } => Some((waiting_part, format!("{WAITING}{reason}"))),
-        State::StandBy { reason } => Some((PipelinePart::Source, format!("{STANDING_BY}{reason}"))),
-        State::Draining | State::Stopped => Some((PipelinePart::Pipeline, state.name().to_owned())),
-        State::Failed { reason } => Some((PipelinePart::Pipeline, format!("{FAILED}{reason}"))),
+        State::Starting => Some(harmless(PipelinePart::Source, state.name().into())),
+        State::Waiting { reason } => Some(faulty(waiting_part, reason)),
+        State::StandBy { reason } => Some(harmless(PipelinePart::Source, diagnosis!("standing by: {reason}"))),
+        State::Draining | State::Stopped => Some(harmless(PipelinePart::Pipeline, state.name().into())),
+        State::Failed { reason } => Some(faulty(PipelinePart::Pipeline, reason)),
     };
-    let paused = is_paused.then(|| (PipelinePart::Pipeline, State::Paused.name().to_owned()));
+    let paused = is_paused.then(|| harmless(PipelinePart::Pipeline, State::Paused.name().into()));
     // Problems of the parts are not reported while the pipeline is standing by, draining or ended.
     let is_at_work = matches!(
         state,
@@ -214,28 +214,27 @@ pub(crate) fn not_ready_reasons(
     let not_captured = troubles
         .not_captured
         .iter()
-        .map(|line| (PipelinePart::Source, Some(line.as_str())));
+        .map(|line| (PipelinePart::Source, Some(line)));
     let of_parts = not_captured.chain(of_parts).filter(|_| is_at_work);
-    let of_parts = of_parts.filter_map(|(part, trouble)| Some((part, trouble?.to_owned())));
+    let of_parts = of_parts.filter_map(|(part, trouble)| Some(NotReady::new(part, trouble?.clone())));
     let (before, after) = if troubles.is_source_waiting_for_room {
         (None, of_state)
     } else {
         (of_state, None)
     };
-    let all = paused.into_iter().chain(before).chain(of_parts).chain(after);
-    all.map(|(part, reason)| NotReady::new(part, reason)).collect()
+    paused.into_iter().chain(before).chain(of_parts).chain(after).collect()
 }
 
 /// Returns `Ok` if the pipeline is ready, and otherwise all reasons joined into one text.
-pub(crate) fn check_readiness(state: &State, not_ready: &[NotReady]) -> Result<(), String> {
+pub(crate) fn check_readiness(state: &State, not_ready: &[NotReady]) -> Result<(), Diagnosis> {
     if not_ready.is_empty() {
         return Ok(());
     }
-    let reasons: Vec<&str> = not_ready.iter().map(|found| found.reason.as_str()).collect();
+
     // During the start, the other reasons explain why it is not finished, so they follow a colon.
     let between = match (state, not_ready) {
         (State::Starting, [first, ..]) if first.part == PipelinePart::Source => ": ",
         _ => "; ",
     };
-    Err(reasons.join(between))
+    Err(Diagnosis::join(not_ready.iter().map(|found| &found.reason), between))
 }

@@ -1,6 +1,7 @@
 //! Counts of data stored outside the process: dead letters and outbox tables.
 
 use super::PipelineStatus;
+use crate::report::Diagnosis;
 
 /// Counts of the pipeline's dead letters in their file or topic.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -25,7 +26,7 @@ pub struct OutboxSize {
 pub struct KeptRows {
     pub rows: u64,
     /// The tables and the remedy; `None` if no row is kept.
-    pub text: Option<String>,
+    pub text: Option<Diagnosis>,
 }
 
 impl PipelineStatus {

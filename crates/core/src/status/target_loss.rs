@@ -8,6 +8,7 @@ use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use super::{PipelineStatus, StatusFields};
+use crate::report::{Diagnosis, diagnosis, log_failure};
 
 /// Writes that one primary has acknowledged, and that the next primary must have too.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -67,19 +68,19 @@ impl StatusFields {
         self.has_sink_failed || self.target_loss.is_some()
     }
 
-    fn describe_failover_risk(&self) -> Option<&'static str> {
+    fn describe_failover_risk(&self) -> Option<Diagnosis> {
         match (&self.uncopied_writes, self.replication_risk) {
             (Some(_), _) => Some(
-                "a replica lacks acknowledged events. Remedy: start that replica; if it is gone for good, run \
-                 `SENTINEL RESET` on each sentinel",
+                diagnosis!("a replica lacks acknowledged events")
+                    .with_remedy("start that replica; if it is gone for good, run `SENTINEL RESET` on each sentinel"),
             ),
             (None, Some(ReplicationRisk::InfoRefused)) => Some(
-                "Redis does not say which replicas have the events. Remedy: allow the user `+info +wait` on every \
-                 server",
+                diagnosis!("Redis does not say which replicas have the events")
+                    .with_remedy("allow the user `+info +wait` on every server"),
             ),
             (None, Some(ReplicationRisk::Unconfirmed)) => Some(
-                "the sentinels do not confirm that all replicas have the events. Remedy: start the sentinels and \
-                 servers, and let each replica catch up",
+                diagnosis!("the sentinels do not confirm that all replicas have the events")
+                    .with_remedy("start the sentinels and servers, and let each replica catch up"),
             ),
             (None, None | Some(ReplicationRisk::NotAskedYet)) => None,
         }
@@ -89,18 +90,18 @@ impl StatusFields {
 impl PipelineStatus {
     /// Raises the alert `failed`. The pipeline of a required sink is then not ready, so its clean-up deletes nothing.
     pub fn report_data_lost_by_target(&self, loss: TargetLoss) {
-        tracing::error!(
+        log_failure!(
+            error,
+            self.describe_data_lost_by_target(&loss),
             name = self.name,
-            sink = self.sink,
-            "{}",
-            self.describe_data_lost_by_target(&loss)
+            sink = self.sink
         );
         // The first loss reaches furthest back.
         self.lock_fields().target_loss.get_or_insert(loss);
     }
 
     /// The text is built when it is shown, because an edit can rename the sink.
-    pub(super) fn describe_data_lost_by_target(&self, loss: &TargetLoss) -> String {
+    pub(super) fn describe_data_lost_by_target(&self, loss: &TargetLoss) -> Diagnosis {
         let sink = &self.sink;
         let cleanup = if self.required {
             ", and the clean-up waits until a reload"
@@ -114,15 +115,17 @@ impl PipelineStatus {
                 confirmed_second,
             } => {
                 let since = Timestamp::from_second(*confirmed_second).unwrap_or_default();
-                return format!(
+                return diagnosis!(
                     "the schema registry has lost or replaced id {old_id} of subject `{subject}`, so since {since:.0} \
                      all records with that id may be unreadable or misread; encoded keys that get a new id move to \
-                     other partitions; delivery goes on{cleanup}. Remedy: restore the registry with its old ids; or \
-                     register the schema and run `tailpost replay` with `--sink {sink}` and `--since \
-                     1970-01-01T00:00:00Z`, or from the commit of the oldest event that a consumer still needs (it exits \
-                     with 1 if older events are gone), then `tailpost dlq replay PIPELINE --all --again` if those had dead \
-                     letters; only then run `tailpost reload`"
-                );
+                     other partitions; delivery goes on{cleanup}"
+                )
+                .with_remedy(format!(
+                    "restore the registry with its old ids; or register the schema and run `tailpost replay` with \
+                     `--sink {sink}` and `--since 1970-01-01T00:00:00Z`, or from the commit of the oldest event that \
+                     a consumer still needs (it exits with 1 if older events are gone), then `tailpost dlq replay \
+                     PIPELINE --all --again` if those had dead letters; only then run `tailpost reload`"
+                ));
             }
             TargetLoss::EarlyPromotion { new_primary, writes } => (
                 format!("Redis {new_primary} was promoted before it had caught up"),
@@ -136,14 +139,12 @@ impl PipelineStatus {
             Some(since) => format!(", at the latest `--since {since:.0}`"),
             None => String::new(),
         };
-        format!(
-            "{cause}, so acknowledged events may be \
-             missing; delivery goes on{cleanup}. Remedy: run `tailpost replay` with `--sink {sink}` and \
-             `--since 1970-01-01T00:00:00Z`; only if the new primary has kept its older data, it is enough to begin before it fell \
-             behind and before the transactions of that moment began{time}; repeat \
-             any replay that ran since then; only then run `tailpost reload`. To prevent this, set `wait_for_replicas` \
-             to the number of all replicas"
-        )
+        diagnosis!("{cause}, so acknowledged events may be missing; delivery goes on{cleanup}").with_remedy(format!(
+            "run `tailpost replay` with `--sink {sink}` and `--since 1970-01-01T00:00:00Z`; only if the new primary \
+             has kept its older data, it is enough to begin before it fell behind and before the transactions of that \
+             moment began{time}; repeat any replay that ran since then; only then run `tailpost reload`. To prevent \
+             this, set `wait_for_replicas` to the number of all replicas"
+        ))
     }
 
     /// Keeps the losses of an earlier run. An edit or a new secret does not say that the events were sent again.
@@ -220,12 +221,12 @@ impl PipelineStatus {
     }
 
     /// `None` if no rows are kept, or only until the first look at the replicas.
-    pub fn reason_to_keep_delivered_rows(&self) -> Option<String> {
+    pub fn reason_to_keep_delivered_rows(&self) -> Option<Diagnosis> {
         self.sink_statuses()
             .filter(|status| status.required)
             .find_map(|status| {
                 let cause = status.lock_fields().describe_failover_risk()?;
-                Some(format!("rows are kept for sink `{}`, because {cause}", status.sink))
+                Some(diagnosis!("rows are kept for sink `{}`, because {cause}", status.sink))
             })
     }
 

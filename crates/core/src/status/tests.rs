@@ -8,7 +8,7 @@ fn status() -> Arc<PipelineStatus> {
 
 fn waiting(reason: &str) -> State {
     State::Waiting {
-        reason: reason.to_owned(),
+        reason: reason.to_owned().into(),
     }
 }
 
@@ -27,7 +27,7 @@ fn the_paused_state_overrides_running_states_but_not_draining_or_stopped() {
         status.enter_state(state.clone());
         let snapshot = status.snapshot();
         assert_eq!((&snapshot.state, snapshot.paused), (&shown, true));
-        assert_eq!(snapshot.ready, Err(ready.to_owned()));
+        assert_eq!(snapshot.ready.map_err(|why| why.line()), Err(ready.to_owned()));
         assert_eq!(status.state(), state, "what its parts see");
     }
     assert!(status.set_paused(false));
@@ -39,10 +39,13 @@ fn the_paused_state_overrides_running_states_but_not_draining_or_stopped() {
 fn readiness_lists_the_reason_of_each_failing_part() {
     let status = status();
     status.enter_state(State::Streaming);
-    status.set_sink_problem(Some("no broker".to_owned()));
-    status.set_checkpoint_problem(Some("disk full".to_owned()));
+    status.set_sink_problem(Some("no broker".into()));
+    status.set_checkpoint_problem(Some("disk full".into()));
     let snapshot = status.snapshot();
-    assert_eq!(snapshot.ready, Err("no broker; disk full".to_owned()));
+    assert_eq!(
+        snapshot.ready.map_err(|why| why.line()),
+        Err("no broker; disk full".to_owned())
+    );
     let parts: Vec<PipelinePart> = snapshot.not_ready.iter().map(|found| found.part).collect();
     assert_eq!(parts, [PipelinePart::Sink, PipelinePart::Checkpoint]);
     status.record_component_retry(PipelinePart::Sink, Duration::from_secs(1));
@@ -81,7 +84,7 @@ fn a_new_reason_for_the_same_state_keeps_its_start_time() {
     let snapshot = status.snapshot();
     assert_eq!(snapshot.since, since);
     assert_eq!(snapshot.state, waiting("timed out"));
-    assert_eq!(snapshot.last_error.as_deref(), Some("timed out"));
+    assert_eq!(snapshot.last_error, Some("timed out".into()));
     assert!(snapshot.last_error_at.is_some());
 }
 
@@ -105,18 +108,20 @@ fn of_three() -> Arc<PipelineStatus> {
 fn with_a_quorum_policy_readiness_and_lag_ignore_a_failing_sink_until_the_quorum_is_lost() {
     let status = of_three();
     status.enter_state(State::Streaming);
-    status.set_sink_problem(Some("gone".to_owned()));
+    status.set_sink_problem(Some("gone".into()));
     status.set_in_flight(5, 50, Some(0));
     status.secondary_sink_statuses()[0].set_in_flight(2, 20, Some(i64::MAX));
     let snapshot = status.snapshot();
     assert_eq!(snapshot.ready, Ok(()));
     assert_eq!((snapshot.in_flight_records, snapshot.in_flight_bytes), (2, 20));
     assert_eq!(snapshot.lag_seconds, 0.0);
-    status.secondary_sink_statuses()[1].set_sink_down_reason(Some("full".to_owned()));
+    status.secondary_sink_statuses()[1].set_sink_down_reason(Some("full".into()));
     let reason = status.snapshot().ready.unwrap_err();
     assert!(
-        reason.ends_with("`commit_policy` needs 2 working sinks, but has only 1: sink `a`: gone; sink `c`: full"),
-        "{reason}"
+        reason
+            .line()
+            .ends_with("`commit_policy` needs 2 working sinks, but has only 1: sink `a`: gone; sink `c`: full"),
+        "{reason:?}"
     );
     status.secondary_sink_statuses()[1].set_in_flight(1, 10, Some(0));
     assert!(status.snapshot().lag_seconds > 0.0);
@@ -151,7 +156,7 @@ fn a_retry_is_shown_for_its_sink_and_cleared_when_the_sink_is_gone() {
         is_denied: false,
     };
     let further = &status.secondary_sink_statuses()[0];
-    further.record_failed_delivery(Some((retry, "answers 500")), "answers 500");
+    further.record_failed_delivery(Some((retry, &"answers 500".into())), &"answers 500".into());
     let of_sinks = || {
         status
             .snapshot()
@@ -161,7 +166,7 @@ fn a_retry_is_shown_for_its_sink_and_cleared_when_the_sink_is_gone() {
             .collect::<Vec<_>>()
     };
     assert_eq!(of_sinks(), [None, Some(retry), None]);
-    status.secondary_sink_statuses()[0].set_sink_down_reason(Some("forbidden".to_owned()));
+    status.secondary_sink_statuses()[0].set_sink_down_reason(Some("forbidden".into()));
     assert_eq!(of_sinks(), [None; 3]);
 }
 

@@ -9,6 +9,7 @@ use tokio::sync::oneshot;
 use super::{PipelineStatus, StatusFields};
 use crate::acks::Seq;
 use crate::position::{EventPosition, Position};
+use crate::report::{Diagnosis, Failure};
 
 /// An event that the relay has taken and that is not settled.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -29,7 +30,7 @@ pub struct FailedAttempts {
     pub count: u32,
     /// The key of the retried record. A long key is cut for the status.
     pub key: Option<String>,
-    pub last_error: Arc<str>,
+    pub last_error: Diagnosis,
     pub event_id: Option<String>,
     /// The beginning of the target's last answer, which can contain event data.
     pub answer: String,
@@ -46,7 +47,7 @@ pub struct OldestEvent {
     /// The key of an event that is being retried. Older versions omit this field.
     #[serde(default)]
     pub key: Option<String>,
-    pub last_error: Option<String>,
+    pub last_error: Option<Diagnosis>,
 }
 
 /// An ordering key whose events come faster than the sink can send them one after the other.
@@ -100,19 +101,15 @@ impl PlannedGiveUp {
 }
 
 /// Why a relay does not give an event up.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error, Failure)]
 pub enum GiveUpRefusal {
     #[error("no event with this id or position waits for the sink: `tailpost status` shows the oldest waiting event")]
     NotWaiting,
-    #[error(
-        "the next event waits for the schema registry, so neither it nor a later event can be given up. Remedy: make the \
-         registry answer; `tailpost status` shows its error"
-    )]
+    #[error("the next event waits for the schema registry, so neither it nor a later event can be given up")]
+    #[remedy("make the registry answer; `tailpost status` shows its error")]
     WaitsForSchema,
-    #[error(
-        "the pipeline stores no dead letters, so the event would be lost. Remedy: set `spec.dead_letter`, reload, and \
-         wait until the pipeline is no longer draining"
-    )]
+    #[error("the pipeline stores no dead letters, so the event would be lost")]
+    #[remedy("set `spec.dead_letter`, reload, and wait until the pipeline is no longer draining")]
     NoDeadLetters,
     #[error(
         "cannot give up the event: this sink must restart to drop one record, and because the sink is not required, \
@@ -154,7 +151,11 @@ impl PipelineStatus {
 
     /// Describes the sink's oldest waiting event. The sink's current problem, `trouble`, is shown if the event has no
     /// error of its own.
-    pub(super) fn oldest_waiting_event(&self, inner: &StatusFields, trouble: Option<&str>) -> Option<OldestEvent> {
+    pub(super) fn oldest_waiting_event(
+        &self,
+        inner: &StatusFields,
+        trouble: Option<&Diagnosis>,
+    ) -> Option<OldestEvent> {
         let event = inner.oldest.as_ref().filter(|_| !inner.state.is_stopped_or_failed())?;
         let failed = inner.retried_events.first();
         let failed = failed.filter(|failed| Some(failed.seq) == event.seq);
@@ -165,7 +166,7 @@ impl PipelineStatus {
             target: event.target.clone(),
             key: failed.and_then(|failed| failed.key.clone()),
             attempts: failed.map_or(u32::from(event.seq.is_some()), |failed| failed.count),
-            last_error: failed.map(|failed| &*failed.last_error).or(trouble).map(str::to_owned),
+            last_error: failed.map(|failed| &failed.last_error).or(trouble).cloned(),
         })
     }
 

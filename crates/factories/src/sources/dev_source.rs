@@ -8,9 +8,10 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use tailpost_config::{BackfillConfig, Pipeline};
 use tailpost_core::position::Position;
+use tailpost_core::report::{Failure, RecoveryAction, log_failure};
 use tailpost_source::backfill_plan::BackfillPurpose;
 use tailpost_source::contract::OwnershipEvidence;
-use tailpost_source::{LogChannel, PipelineIdentity, RecoveryAction, SourceError, SourceOptions, TableCoverageReport};
+use tailpost_source::{LogChannel, PipelineIdentity, SourceError, SourceOptions, TableCoverageReport};
 use tokio::time::{Instant, sleep_until};
 
 use super::{DevSlot, SlotDatabase, SourceFactory};
@@ -60,11 +61,11 @@ impl DevSource {
             let result = self.run_through_resets(options, log).await;
             result.map_err(|error| match error.fault() {
                 fault if fault.action != RecoveryAction::Halt => error,
-                fault if fault.is_setup => SourceError::Awaited(error.describe_without_flags().to_string()),
+                fault if fault.is_setup => SourceError::Awaited(error.describe_without_flags()),
                 _ if error.remedies().preferred_flag().is_none() => error,
                 // `--dev` takes no flag that passes a gap.
                 _ => SourceError::Explained {
-                    text: error.describe_without_flags().to_string(),
+                    text: error.describe_without_flags(),
                     may_be_overtaken: false,
                 },
             })
@@ -141,8 +142,9 @@ impl DevSource {
         if let Some(backfill) =
             backfill.filter(|_| self.has_other_log && error.recovery_action() == RecoveryAction::Halt)
         {
-            tracing::warn!(
-                error = error.describe_without_flags().to_string(),
+            log_failure!(
+                warn,
+                error = error.describe_without_flags(),
                 "the new server's first rows cannot be sent"
             );
             log.batches.last = Some(backfill.log.clone());

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use futures_util::future::BoxFuture;
 use tailpost_backfill::{Backfill, BeforeHalt, DecidedRefill, GapResponse, Rows, respond_to_halt};
 use tailpost_config::SourceConfig;
+use tailpost_core::report::Failure;
 use tailpost_source::backfill_plan::{BackfillPlan, BackfillPurpose};
 use tailpost_source::contract::{AcceptedGapEnd, StreamRequest};
 use tailpost_source::{
@@ -104,7 +105,7 @@ impl SourceFactory {
                 return Err(self.identity.explain_remedies(error));
             }
             if error.fault().shows_only_in_stream {
-                refused = Some(error.to_string());
+                refused = Some(error.diagnosis().cause().to_owned());
                 if options.recovery == RecoveryOverride::AcceptGap {
                     continue;
                 }

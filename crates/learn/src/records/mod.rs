@@ -20,6 +20,7 @@ use refutation::Refutation;
 use tailpost_config::Pipeline;
 use tailpost_convert::yaml::{YamlMapping, YamlNode};
 use tailpost_core::event::ChangeEvent;
+use tailpost_core::report::diagnosis;
 use tailpost_core::report::plural::count_of;
 use tailpost_readers::comparison::record_difference::RecordPart;
 use tailpost_readers::comparison::sent_records::build_record;
@@ -130,11 +131,15 @@ pub fn warn_of_refused_rows(pipeline: &Pipeline, rows: &[ChangeEvent], remarks: 
     let errors = Vec::from_iter(rows.iter().filter_map(|row| build_record(pipeline, row)?.err()));
     if let Some(error) = errors.first() {
         let (refused, all) = (errors.len(), rows.len());
-        remarks.warnings.push(format!(
-            "This file makes dead letters of {refused} of the {rows}: {}.",
-            error.problem,
-            rows = count_of(all, "newest rows")
-        ));
+        remarks.warnings.push(
+            diagnosis!(
+                "This file makes dead letters of {refused} of the {rows}: {}",
+                error.problem,
+                rows = count_of(all, "newest rows")
+            )
+            .line()
+                + ".",
+        );
     }
 }
 

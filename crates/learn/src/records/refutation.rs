@@ -5,6 +5,7 @@ use tailpost_clients::kafka::native::calls::partition_for_key;
 use tailpost_config::pipeline::{FieldForm, KeyHash};
 use tailpost_config::{Pipeline, ProcessorConfig};
 use tailpost_core::record::Record;
+use tailpost_core::report::{Diagnosis, diagnosis};
 use tailpost_readers::comparison::sent_records::build_record;
 use tailpost_source::discovery::FoundTable;
 
@@ -43,7 +44,7 @@ impl Refutation<'_> {
             ));
         }
         warnings.extend(self.warn_of_new_rows());
-        warnings.extend(self.warn_of_partitions_without_key());
+        warnings.extend(self.warn_of_partitions_without_key().map(|warning| warning.line()));
         warnings
     }
 
@@ -58,7 +59,7 @@ impl Refutation<'_> {
     }
 
     /// Some clients hash a value that they do not send as the key.
-    fn warn_of_partitions_without_key(&self) -> Option<String> {
+    fn warn_of_partitions_without_key(&self) -> Option<Diagnosis> {
         let records = &self.examples.records;
         let part = self
             .examples
@@ -83,11 +84,17 @@ impl Refutation<'_> {
                 .and_then(|text| partition_for_key(*hash, &text, topic.partitions));
             Some(record.key.is_none() && hashed == record.partition)
         })?;
-        Some(format!(
-            "The records have no key, but `{0}` chooses their partition, so this file loses their order. Remedy: if your \
-             consumers accept a key, set `key: ${{{0}}}`, and `partitioner: {partitioner}` in the sink's `client_conf`.",
-            field.path
-        ))
+        Some(
+            diagnosis!(
+                "The records have no key, but `{0}` chooses their partition, so this file loses their order",
+                field.path
+            )
+            .with_remedy(format!(
+                "if your consumers accept a key, set `key: ${{{0}}}`, and `partitioner: {partitioner}` in the sink's \
+                 `client_conf`.",
+                field.path
+            )),
+        )
     }
 
     /// The headers that no paired record has, but either the file or the other records.

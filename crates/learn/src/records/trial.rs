@@ -7,6 +7,7 @@ use tailpost_clients::kafka::native::calls::partition_for_key;
 use tailpost_config::{Pipeline, ProcessorConfig, SinkConfig};
 use tailpost_convert::yaml::YamlNode;
 use tailpost_core::report::plural::{agree, count_of};
+use tailpost_core::report::{Diagnosis, diagnosis};
 use tailpost_readers::comparison::record_difference::{
     RecordDifference, RecordPart, compare_records, rejected_event_difference,
 };
@@ -201,16 +202,18 @@ impl<'a> Trial<'a> {
                 RecordPart::Value if !self.warnings.is_empty() => {
                     remarks.warnings.push(format!("{text}. {}", self.warnings.join(" ")));
                 }
-                _ => remarks.warnings.push(format!("{text}. Remedy: {}.", kind.remedy)),
+                _ => remarks
+                    .warnings
+                    .push(diagnosis!("{text}").with_remedy(format!("{}.", kind.remedy)).line()),
             }
         }
         if let Some(text) = moved {
-            remarks.warnings.push(format!("In Kafka, {text}."));
+            remarks.warnings.push(diagnosis!("In Kafka, {text}").line() + ".");
         }
     }
 
     /// `None` if the keys stay, or if the pairs show that a column chooses the partition.
-    fn describe_moved_keys(&self) -> Option<String> {
+    fn describe_moved_keys(&self) -> Option<Diagnosis> {
         let kafka = self.pipeline.sink.as_kafka()?;
         let text = self.sample.key_placement().describe_moved_keys(kafka.key_hash());
         text.filter(|_| self.differences.is_empty() || self.differs_in(RecordPart::Partition))

@@ -6,6 +6,7 @@ use std::time::Duration;
 use serde::Serialize;
 use tailpost_config::alerts::limits::{AlertLimit, AlertOverrides};
 use tailpost_config::syntax::quantity::{format_duration, format_size};
+use tailpost_core::report::{Diagnosis, diagnosis};
 use tailpost_core::skip::SkipReason;
 use tailpost_core::status::{RetainedLog, State};
 
@@ -148,14 +149,14 @@ pub struct Alert {
     pub alert: AlertKind,
     /// The affected pipeline; `None` if the alert concerns the whole process.
     pub pipeline: Option<String>,
-    pub text: String,
+    pub text: Diagnosis,
 }
 
 impl Alert {
     /// Formats the alert as one line.
     pub fn to_line(&self) -> String {
         let of = self.pipeline.as_deref().unwrap_or("tailpost");
-        format!("{of}: {}: {}", self.alert.name(), self.text)
+        format!("{of}: {}: {}", self.alert.name(), self.text.line())
     }
 }
 
@@ -170,7 +171,7 @@ pub fn find_alerts(report: &Report, thresholds: &AlertThresholds) -> Vec<Alert> 
     let invalid = report.invalid_files.iter().map(|file| Alert {
         alert: AlertKind::InvalidFile,
         pipeline: None,
-        text: format!(
+        text: diagnosis!(
             "the change has no effect, and the next start would fail: {}",
             file.errors.join("; ")
         ),
@@ -203,16 +204,19 @@ fn find_pipeline_alerts(p: &PipelineReport, now: u64, thresholds: &AlertThreshol
     alerts
 }
 
-fn raise_fault_alerts(p: &PipelineReport, now: u64, t: &AlertThresholds, mut alert: impl FnMut(AlertKind, String)) {
+fn raise_fault_alerts(p: &PipelineReport, now: u64, t: &AlertThresholds, mut alert: impl FnMut(AlertKind, Diagnosis)) {
     let for_seconds = now.saturating_sub(p.since);
     match &p.source {
         State::Failed { reason } => alert(AlertKind::Failed, reason.clone()),
         State::Starting | State::Waiting { .. } => {
             if t.stalled.limit_if_reached(Duration::from_secs(for_seconds)).is_some() {
-                let reason = p.not_ready_because.as_deref().unwrap_or("the reason is not known");
+                let reason = p
+                    .not_ready_because
+                    .clone()
+                    .unwrap_or_else(|| "the reason is not known".into());
                 alert(
                     AlertKind::Down,
-                    format!("not streaming for {}: {reason}", format_age(for_seconds)),
+                    diagnosis!("not streaming for {}: {reason}", format_age(for_seconds)),
                 );
             }
         }
@@ -223,10 +227,10 @@ fn raise_fault_alerts(p: &PipelineReport, now: u64, t: &AlertThresholds, mut ale
         .iter()
         .filter(|sink| sink.has_failed && !p.source.is_stopped_or_failed())
     {
-        let reason = sink.trouble.as_deref().unwrap_or_default();
+        let reason = sink.trouble.clone().unwrap_or_default();
         alert(
             AlertKind::Failed,
-            format!(
+            diagnosis!(
                 "sink `{}` has a fault that lasts until `tailpost reload`: {reason}",
                 sink.id
             ),
@@ -249,18 +253,21 @@ fn raise_fault_alerts(p: &PipelineReport, now: u64, t: &AlertThresholds, mut ale
     }
     let oplog = p.server_keeps.as_ref().and_then(RetainedLog::oplog_seconds);
     if let Some((left, window)) = oplog.filter(|(left, window)| left.saturating_mul(2) < *window) {
-        let text = format!(
-            "MongoDB's oplog drops unsent events in about {}, and keeps an entry for {}. Remedy: let the pipeline catch up, or \
-             enlarge the oplog with replSetResizeOplog and storage.oplogMinRetentionHours",
+        let text = diagnosis!(
+            "MongoDB's oplog drops unsent events in about {}, and keeps an entry for {}",
             format_age(left),
             format_age(window)
+        )
+        .with_remedy(
+            "let the pipeline catch up, or enlarge the oplog with replSetResizeOplog and \
+             storage.oplogMinRetentionHours",
         );
         alert(AlertKind::Oplog, text);
     }
 }
 
-fn raise_limit_alerts(p: &PipelineReport, t: &AlertThresholds, mut alert: impl FnMut(AlertKind, String)) {
-    let counted = |count: u64, what: &str, limit: u64| format!("{count} {what}, limit {limit}");
+fn raise_limit_alerts(p: &PipelineReport, t: &AlertThresholds, mut alert: impl FnMut(AlertKind, Diagnosis)) {
+    let counted = |count: u64, what: &str, limit: u64| diagnosis!("{count} {what}, limit {limit}");
     if let Some(limit) = t.dead_letters.limit_if_reached(p.states.dead) {
         let text = counted(p.states.dead, "dead letters since the process started", limit);
         alert(AlertKind::DeadLetters, text);
@@ -272,15 +279,12 @@ fn raise_limit_alerts(p: &PipelineReport, t: &AlertThresholds, mut alert: impl F
     if let Some(limit) = t.skipped.limit_if_reached(p.skipped_by_policy_count()) {
         let what = "events were skipped by an error policy since the process started";
         let text = counted(p.skipped_by_policy_count(), what, limit);
-        alert(
-            AlertKind::Skipped,
-            format!("{text}. Remedy: {}", SkipReason::POLICY_REMEDY),
-        );
+        alert(AlertKind::Skipped, text.with_remedy(SkipReason::POLICY_REMEDY));
     }
     if let Some(limit) = t.restarts.limit_if_reached(p.restarts) {
         let text = counted(p.restarts, "restarts since the process started", limit);
-        let last = p.last_error.as_ref().map(|error| format!("; last error: {error}"));
-        alert(AlertKind::Restarts, text + &last.unwrap_or_default());
+        let last = p.last_error.as_ref().map(|error| diagnosis!("; last error: {error}"));
+        alert(AlertKind::Restarts, diagnosis!("{text}{}", last.unwrap_or_default()));
     }
     let waiting = p.count_waiting_events();
     if let Some(limit) = t.pending_events.limit_if_reached(waiting) {
@@ -291,21 +295,21 @@ fn raise_limit_alerts(p: &PipelineReport, t: &AlertThresholds, mut alert: impl F
     let oldest = aged(p.oldest_unpublished_seconds);
     if let Some(limit) = t.oldest_unpublished.limit_if_reached(oldest) {
         let (age, limit) = (format_age(oldest.as_secs()), format_duration(limit));
-        let text = format!("the oldest unpublished event is {age} old, limit {limit}");
+        let text = diagnosis!("the oldest unpublished event is {age} old, limit {limit}");
         alert(AlertKind::OldestUnpublished, text);
     }
     let stalled = aged(p.stalled_seconds);
     if let Some(limit) = t.stalled.limit_if_reached(stalled) {
         let (age, limit) = (format_age(stalled.as_secs()), format_duration(limit));
-        let because = p.not_ready_because.as_deref();
-        let because = because.map(|because| format!(": {because}")).unwrap_or_default();
-        let text = format!("no progress for {age}, limit {limit}{because}");
+        let because = p.not_ready_because.as_ref();
+        let because = because.map(|because| diagnosis!(": {because}")).unwrap_or_default();
+        let text = diagnosis!("no progress for {age}, limit {limit}{because}");
         alert(AlertKind::Stalled, text);
     }
     if let Some(bytes) = p.lag_bytes
         && let Some(limit) = t.lag.limit_if_reached(bytes)
     {
-        let text = format!(
+        let text = diagnosis!(
             "{} of the database's log are not acknowledged, limit {}",
             format_rounded_size(bytes),
             format_size(limit)

@@ -37,7 +37,7 @@ pub(crate) fn rendered() -> BTreeMap<String, BTreeSet<String>> {
         abandoned_slots: vec![crate::pipeline_registry::AbandonedSlot {
             slot: "old_slot".to_owned(),
             pipeline: "old".to_owned(),
-            text: String::new(),
+            text: String::new().into(),
         }],
         invalid_files: vec![crate::pipeline_registry::InvalidFile {
             path: "a.yaml".to_owned(),

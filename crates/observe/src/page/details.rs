@@ -4,6 +4,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use tailpost_core::dead_letter::DeadLetterReason;
+use tailpost_core::report::Diagnosis;
 use tailpost_core::status::State;
 use tailpost_core::status::events::PipelineOutline;
 
@@ -11,13 +12,16 @@ use super::health::Urgency;
 use super::html::{HtmlEscaped, escape_with_code_spans};
 use super::number_format::format_count;
 use super::{PipelineView, errors, events, flow, graph};
+use crate::problems::add_if_new;
 use crate::report::PipelineReport;
 use crate::status_lines::{Fact, StatusLine, describe_state_and_age, status_detail_lines};
 
 /// The lines of `tailpost status` that the badge, the errors, the event flow or the bar charts show.
 const SHOWN_ABOVE: &[Fact] = &[
     Fact::Ready,
+    Fact::LastError,
     Fact::LikelyCause,
+    Fact::SinkProblem,
     Fact::Published,
     Fact::Pending,
     Fact::Claimed,
@@ -110,17 +114,17 @@ fn remaining_status_lines(view: &PipelineView<'_>) -> Vec<StatusLine> {
     if !view.shows_keys {
         pipeline.hide_event_keys();
     }
-    pipeline.last_error = None;
-    if let Some(event) = &mut pipeline.oldest_event {
-        event.last_error = None;
-    }
+    pipeline.problems = Some(Vec::new());
+    let is_new = |failure: Option<Diagnosis>| {
+        failure.is_some_and(|failure| add_if_new(&mut view.health.causes.clone(), &failure))
+    };
     let mut lines = status_detail_lines(&pipeline);
     lines.retain(|line| match line.fact {
         fact if SHOWN_ABOVE.contains(&fact) => false,
         Fact::Restarts => pipeline.restarts > 0,
-        Fact::LeftOut | Fact::KeptRows | Fact::DeadLetters => {
-            !errors::is_cause_in_messages(&line.text, &view.health.causes)
-        }
+        Fact::LeftOut => is_new(pipeline.left_out.clone()),
+        Fact::KeptRows => is_new(pipeline.describe_rows_kept_by_cleanup()),
+        Fact::DeadLetters => is_new(pipeline.describe_open_dead_letters()),
         _ => true,
     });
     lines

@@ -1,15 +1,14 @@
 //! A pipeline's errors. The status has one error in several fields, and the page shows it once.
 
-use tailpost_core::report::diagnosis::Diagnosis;
-use tailpost_core::status::State;
-
 use super::html::escape_with_code_spans;
 use super::{PipelineView, remedy};
+use crate::problems::add_if_new;
 use crate::status_lines::format_age;
+use tailpost_core::status::State;
 
 /// The causes of the pipeline's fault or warning, each with its remedy.
 pub(super) fn render_fault_causes(view: &PipelineView<'_>) -> String {
-    view.health.causes.iter().map(|cause| remedy::render(cause)).collect()
+    view.health.causes.iter().map(remedy::render).collect()
 }
 
 /// Says how to put the oldest event aside. `None` unless the target's answers may be about that event alone.
@@ -58,7 +57,7 @@ pub(super) fn render_secondary_errors(view: &PipelineView<'_>, now: u64) -> Stri
         errors.extend(
             sink.retried
                 .iter()
-                .map(|failed| (format!("Sink {}", sink.sink), failed.last_error.to_string())),
+                .map(|failed| (format!("Sink {}", sink.sink), failed.last_error.clone())),
         );
     }
     if let (Some(error), Some(at)) = (&pipeline.last_error, pipeline.last_error_at) {
@@ -69,20 +68,13 @@ pub(super) fn render_secondary_errors(view: &PipelineView<'_>, now: u64) -> Stri
     }
     let (mut shown, mut html) = (view.health.causes.clone(), String::new());
     for (title, error) in errors {
-        if !is_cause_in_messages(&error, &shown) {
+        if add_if_new(&mut shown, &error) {
             html += &format!(
                 "<div class=\"alarm inactive\"><h4>{}</h4>{}</div>\n",
                 escape_with_code_spans(&title),
                 remedy::render(&error)
             );
-            shown.push(error);
         }
     }
     html
-}
-
-/// Whether one of the messages has the error's cause.
-pub(super) fn is_cause_in_messages(error: &str, messages: &[String]) -> bool {
-    let cause = Diagnosis::from_message(error).cause;
-    messages.iter().any(|message| message.contains(&cause))
 }

@@ -1,11 +1,12 @@
 //! Judges a pipeline: how urgently a person should look at it, and why.
 
-use tailpost_core::skip::SkipReason;
-use tailpost_core::status::{DEV_WARNING, NotReady, PipelinePart, State};
-
 use crate::history::Trend;
+use crate::problems::{Problem, ProblemKind, add_if_new};
 use crate::report::PipelineReport;
 use crate::status_lines::{StatusSeverity, status_severity};
+use tailpost_core::report::{Diagnosis, diagnosis};
+use tailpost_core::skip::SkipReason;
+use tailpost_core::status::{DEV_WARNING, PipelinePart, State};
 
 /// A ready pipeline is late if its oldest unpublished event is this old.
 const LATE_SECONDS: f64 = 60.0;
@@ -50,14 +51,14 @@ pub(super) struct Health {
     /// The state in a word or two.
     pub(super) word: &'static str,
     /// Empty unless the level is trouble or warning.
-    pub(super) causes: Vec<String>,
+    pub(super) causes: Vec<Diagnosis>,
     /// The parts that have a fault.
     pub(super) faulty: Vec<PipelinePart>,
 }
 
 impl Health {
     pub(super) fn from_report(pipeline: &PipelineReport, trend: &Trend) -> Self {
-        let faults = readiness_faults(pipeline);
+        let faults = pipeline.readiness_faults();
         let (level, word) = match status_severity(pipeline) {
             StatusSeverity::Bad => (Urgency::Trouble, "failed"),
             StatusSeverity::Good => return Self::for_ready_pipeline(pipeline, trend),
@@ -71,11 +72,8 @@ impl Health {
         Self {
             level,
             word,
-            causes: faults
-                .iter()
-                .map(|fault| fault.reason_without_state().to_owned())
-                .collect(),
-            faulty: faults.iter().map(|fault| fault.part).collect(),
+            causes: distinct(faults.iter().map(|(_, fault)| *fault)),
+            faulty: faults.iter().map(|(part, _)| *part).collect(),
         }
     }
 
@@ -84,10 +82,7 @@ impl Health {
             .describe_sinks_rejecting_all_events()
             .map(|line| ("sink fails", line))
             .collect();
-        for sink in &pipeline.sinks {
-            let cause = sink.trouble.as_ref().map(|why| format!("sink `{}`: {why}", sink.id));
-            warnings.extend(cause.map(|cause| ("sink fails", cause)));
-        }
+        warnings.extend(pipeline.sink_troubles().map(|cause| ("sink fails", cause)));
         // These causes contain no number, so that the overview can show each cause once for all pipelines.
         if let Some(cause) = pipeline.describe_events_left_out_by_config() {
             warnings.push(("left out", cause));
@@ -98,24 +93,22 @@ impl Health {
                 .map(|cause| ("kept rows", cause)),
         );
         if pipeline.oldest_unpublished_seconds >= LATE_SECONDS {
-            warnings.push(("late", "an event has waited for more than a minute".to_owned()));
+            warnings.push(("late", "an event has waited for more than a minute".into()));
         }
         if pipeline.skipped_by_policy_count() > trend.older_skipped_by_policy {
-            let cause = format!(
-                "an error policy skipped events in the last hour. Remedy: {}",
-                SkipReason::POLICY_REMEDY
-            );
+            let cause =
+                diagnosis!("an error policy skipped events in the last hour").with_remedy(SkipReason::POLICY_REMEDY);
             warnings.push(("skips", cause));
         }
         if pipeline.states.dead > trend.older_dead_letters {
-            warnings.push(("dead letters", "events were dead-lettered in the last hour".to_owned()));
+            warnings.push(("dead letters", "events were dead-lettered in the last hour".into()));
         }
         warnings.extend(
             pipeline
                 .describe_open_dead_letters()
                 .map(|cause| ("dead letters", cause)),
         );
-        warnings.extend(pipeline.dev.then(|| ("development", DEV_WARNING.to_owned())));
+        warnings.extend(pipeline.dev.then(|| ("development", DEV_WARNING.into())));
         let (level, word) = match warnings.first() {
             Some((word, _)) => (Urgency::Warning, *word),
             None => (Urgency::Fine, "streaming"),
@@ -123,7 +116,7 @@ impl Health {
         Self {
             level,
             word,
-            causes: warnings.into_iter().map(|(_, cause)| cause).collect(),
+            causes: distinct(warnings.iter().map(|(_, cause)| cause)),
             faulty: Vec::new(),
         }
     }
@@ -137,14 +130,12 @@ impl Health {
 /// Whether a fault stops the events of a pipeline that has not failed.
 pub(crate) fn is_pipeline_stuck(pipeline: &PipelineReport) -> bool {
     let stops_events =
-        |fault: &&NotReady| fault.part != PipelinePart::Pipeline && !pipeline.not_captured.contains(&fault.reason);
-    matches!(status_severity(pipeline), StatusSeverity::Waits) && readiness_faults(pipeline).iter().any(stops_events)
+        |problem: &Problem| problem.kind == ProblemKind::NotReady && problem.part != Some(PipelinePart::Pipeline);
+    matches!(status_severity(pipeline), StatusSeverity::Waits) && pipeline.problems().iter().any(stops_events)
 }
 
-/// The reasons for not being ready, without those that only name a state in which nothing is wrong.
-fn readiness_faults(pipeline: &PipelineReport) -> Vec<&NotReady> {
-    let mut faults: Vec<&NotReady> = pipeline.not_ready.iter().filter(|found| found.is_fault()).collect();
-    // A stuck sink makes the source wait too, so the sink's fault is the one to read first.
-    faults.sort_by_key(|fault| fault.part != PipelinePart::Sink);
-    faults
+fn distinct<'a>(failures: impl Iterator<Item = &'a Diagnosis>) -> Vec<Diagnosis> {
+    let mut shown = Vec::new();
+    failures.for_each(|failure| _ = add_if_new(&mut shown, failure));
+    shown
 }

@@ -1,3 +1,4 @@
+use tailpost_core::report::diagnosis;
 use tailpost_core::status::{BusyKey, PipelineStatus, RetainedLog, SourceStatus, State};
 
 use super::health::Urgency;
@@ -18,7 +19,7 @@ fn streaming(name: &str, change: impl FnOnce(&PipelineStatus)) -> PipelineReport
 
 fn stuck(name: &str, cause: &str) -> PipelineReport {
     streaming(name, |status| {
-        status.set_sink_problem(Some(cause.to_owned()));
+        status.set_sink_problem(Some(cause.to_owned().into()));
     })
 }
 
@@ -66,8 +67,8 @@ fn all_untrusted_text_on_the_page_is_html_escaped() {
     pipeline.name = BAD.to_owned();
     pipeline.tenant = Some(BAD.to_owned());
     pipeline.labels = [(BAD.to_owned(), BAD.to_owned())].into();
-    pipeline.last_error = Some(format!("last {BAD}. Remedy: {BAD}"));
-    pipeline.not_ready[0].reason = format!("{BAD}, expected {BAD}: {BAD}");
+    pipeline.last_error = Some(diagnosis!("last {BAD}. Remedy: {BAD}"));
+    pipeline.not_ready[0].reason = diagnosis!("{BAD}, expected {BAD}: {BAD}");
     pipeline.sinks[0].id = BAD.to_owned();
     pipeline.positions.acked = Some(BAD.to_owned());
     pipeline.events.dead_lettered.insert(BAD.to_owned(), 1);
@@ -136,15 +137,27 @@ fn each_pipeline_state_maps_to_an_urgency_and_a_label() {
         change(&mut pipeline);
         pipeline
     };
-    let not_captured = streaming("p", |status| status.lock_fields().not_captured = vec![reason()]);
+    let not_captured = streaming("p", |status| status.lock_fields().not_captured = vec![reason().into()]);
     let paused = streaming("p", |status| assert!(status.set_paused(true)));
     let no_broker_at_start = streaming("p", |status| {
         status.enter_state(State::Starting);
-        status.set_sink_problem(Some(reason()));
+        status.set_sink_problem(Some(reason().into()));
     });
     for (pipeline, level, word) in [
-        (entered(State::Failed { reason: reason() }), Urgency::Trouble, "failed"),
-        (entered(State::Waiting { reason: reason() }), Urgency::Trouble, "stuck"),
+        (
+            entered(State::Failed {
+                reason: reason().into(),
+            }),
+            Urgency::Trouble,
+            "failed",
+        ),
+        (
+            entered(State::Waiting {
+                reason: reason().into(),
+            }),
+            Urgency::Trouble,
+            "stuck",
+        ),
         (stuck("p", "why"), Urgency::Trouble, "stuck"),
         (no_broker_at_start, Urgency::Trouble, "stuck"),
         (not_captured, Urgency::Trouble, "not ready"),
@@ -162,7 +175,9 @@ fn each_pipeline_state_maps_to_an_urgency_and_a_label() {
         (changed(|p| p.sinks[0].skipped_by_policy = 1), Urgency::Warning, "skips"),
         (entered(State::Starting), Urgency::Inactive, "starting"),
         (
-            entered(State::StandBy { reason: reason() }),
+            entered(State::StandBy {
+                reason: reason().into(),
+            }),
             Urgency::Inactive,
             "stand-by",
         ),
@@ -173,7 +188,7 @@ fn each_pipeline_state_maps_to_an_urgency_and_a_label() {
         let health = Health::from_report(&pipeline, &Trend::default());
         assert_eq!((health.level, health.word), (level, word));
         match level {
-            Urgency::Trouble => assert_eq!(health.causes, ["why"], "{word}"),
+            Urgency::Trouble => assert_eq!(health.causes, ["why".into()], "{word}"),
             _ => assert_eq!(health.causes.len(), usize::from(level == Urgency::Warning), "{word}"),
         }
     }
@@ -191,7 +206,7 @@ fn dead_letters_and_skipped_events_older_than_an_hour_leave_the_pipeline_shown_a
 fn the_page_warns_of_events_skipped_after_a_config_change_and_shows_the_fix() {
     let mut pipeline = streaming("p", |_| {});
     pipeline.events.skipped.insert("left_out".to_owned(), 1);
-    pipeline.left_out = Some("the file leaves out prefix `a`. Remedy: select it again".to_owned());
+    pipeline.left_out = Some("the file leaves out prefix `a`. Remedy: select it again".into());
     let health = Health::from_report(&pipeline, &Trend::default());
     assert_eq!((health.level, health.word), (Urgency::Warning, "left out"));
     let page = page(vec![pipeline], &Trend::default(), "");
@@ -264,6 +279,6 @@ fn the_status_table_calls_a_pipeline_stuck_if_the_page_does() {
 fn the_status_table_shows_the_failed_sink_of_a_ready_pipeline() {
     use crate::text_table::{PROBLEM_COLUMN, pipeline_table_row};
     let mut pipeline = streaming("p", |_| {});
-    pipeline.sinks[0].trouble = Some("refused".to_owned());
+    pipeline.sinks[0].trouble = Some("refused".into());
     assert!(pipeline_table_row(&pipeline, 0)[PROBLEM_COLUMN].ends_with("`: refused"));
 }

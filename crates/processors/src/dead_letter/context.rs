@@ -25,6 +25,21 @@ pub(super) struct EventContext {
     pub(super) masked: Vec<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) damage: Option<IncompleteReason>,
+    /// Earlier versions omit this member.
+    #[serde(default)]
+    pub(super) refusal: Option<RefusalKind>,
+}
+
+/// The part of an event's refusal that matters to a replay.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum RefusalKind {
+    /// The row is whole, but has not the form of its `layout`.
+    LayoutMismatch,
+    /// A mask had changed the event, and may be the cause.
+    AfterMask,
+    #[serde(other)]
+    Other,
 }
 
 /// Why a dead letter does not hold its whole event.
@@ -61,6 +76,13 @@ impl EventContext {
                 _ => masked.is_none().then_some(IncompleteReason::HalfMasked),
             },
             masked: masked.unwrap_or_default(),
+            refusal: Some(match &event.change {
+                Change::Unreadable(change) if change.reasons.iter().all(|reason| reason.is_layout_mismatch) => {
+                    RefusalKind::LayoutMismatch
+                }
+                _ if error.may_be_caused_by_mask() => RefusalKind::AfterMask,
+                _ => RefusalKind::Other,
+            }),
         }
     }
 

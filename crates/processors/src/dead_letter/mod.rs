@@ -24,7 +24,7 @@ use std::time::SystemTime;
 use bytes::Bytes;
 use context::EventContext;
 use masks::AppliedMasks;
-pub use revival::{RestoredEvent, is_malformed_outbox_library_row, restore_for_replay};
+pub use revival::{RestoredEvent, is_malformed_outbox_library_row, restore_for_replay, was_refused_after_masking};
 use sha2::{Digest, Sha256};
 use tailpost_config::pipeline::HeaderEncoding;
 use tailpost_config::{OversizedDeadLetter, Pipeline, pipeline};
@@ -33,6 +33,7 @@ use tailpost_core::delivery::{DeliveryError, DeliveryErrorKind, RecordFault};
 use tailpost_core::event::{Change, ChangeEvent, ChangeOrigin, SelectedAs};
 use tailpost_core::position::EventPosition;
 use tailpost_core::record::Record;
+use tailpost_core::report::{Diagnosis, Failure};
 use tailpost_json::{decode_string, strip_connect_schema, write_hex};
 
 use super::ProcessError;
@@ -60,23 +61,25 @@ pub struct DeadLetterBuilder {
 }
 
 /// The reason why no dead letter can be made for an event. The event is still in the database's log.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error, Failure)]
 pub enum DeadLetterError {
     #[error(
         "the event is too large, and its bytes were discarded while it was read, so only a stub without the payload \
-         can be dead-lettered. Remedy: set `dead_letter.config.oversized: stub` to allow that"
+         can be dead-lettered"
     )]
+    #[remedy("set `dead_letter.config.oversized: stub` to allow that")]
     Discarded,
-    #[error(
-        "the event's dead letter of {bytes} bytes is also too large for the dead-letter topic `{topic}`. Remedy: raise \
-         max.message.bytes of that topic (and message.max.bytes, if client_conf sets it), or set \
+    #[error("the event's dead letter of {bytes} bytes is also too large for the dead-letter topic `{topic}`")]
+    #[remedy(
+        "raise max.message.bytes of that topic (and message.max.bytes, if client_conf sets it), or set \
          `dead_letter.config.oversized: stub`"
     )]
     TooLarge { topic: Arc<str>, bytes: usize },
     #[error(
         "the dead-letter topic `{topic}` does not even take a stub of {bytes} bytes (a dead letter without the \
-         payload). Remedy: raise its max.message.bytes"
+         payload)"
     )]
+    #[remedy("raise its max.message.bytes")]
     StubTooLarge { topic: Arc<str>, bytes: usize },
 }
 
@@ -154,7 +157,7 @@ impl DeadLetterBuilder {
         let why = DeadLetterCause {
             reason,
             detail,
-            error: error.to_string(),
+            error: error.diagnosis(),
             target: partial_record.topic.as_deref().map(str::to_owned),
             attempts: 0,
         };
@@ -187,7 +190,7 @@ impl DeadLetterBuilder {
         let why = DeadLetterCause {
             reason: DeadLetterReason::from_delivery_error(error),
             detail: detail.label(),
-            error: error.to_string(),
+            error: error.diagnosis(),
             target: Some(record.topic.to_string()),
             attempts,
         };
@@ -288,7 +291,7 @@ impl DeadLetterBuilder {
             record,
             reason: why.reason,
             detail: why.detail,
-            error: truncate_string(why.error),
+            error: truncate_string(why.error.line()),
             pipeline: self.pipeline.clone(),
             source: self.source.clone(),
             sink: self.sink.clone(),
@@ -330,7 +333,7 @@ pub(super) fn header_text(value: &Bytes, form: HeaderEncoding) -> Bytes {
 struct DeadLetterCause {
     reason: DeadLetterReason,
     detail: &'static str,
-    error: String,
+    error: Diagnosis,
     /// The topic that the record was meant for, if it is known.
     target: Option<String>,
     attempts: u32,

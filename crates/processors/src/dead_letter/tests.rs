@@ -5,6 +5,7 @@ use tailpost_config::pipeline;
 use tailpost_core::dead_letter::dead_letter_headers::*;
 use tailpost_core::event::{Operation, OversizedChange};
 use tailpost_core::record::{EventMetadata, Header};
+use tailpost_core::report::Failure;
 use tailpost_core::row::{CellValue, ColumnKind};
 use tailpost_stores::dead_letters::StoredDeadLetter;
 
@@ -402,7 +403,7 @@ fn an_oversized_dead_letter_is_shrunk_only_if_configured_and_only_once() {
         "max.message.bytes",
         "`dead_letter.config.oversized: stub`",
     ] {
-        assert!(halted.to_string().contains(word), "{halted}");
+        assert!(halted.diagnosis().line().contains(word), "{halted}");
     }
     let letters = letters(OversizedDeadLetter::Stub);
     let stub = letters.shrink_by_omitting_value(letter).unwrap();

@@ -7,16 +7,17 @@ use super::EventProblem;
 
 /// Returns the words that go before the problem's own text. They are empty if broken JSON is not the cause.
 pub(super) fn describe_broken_json(event: &ChangeEvent, problem: &EventProblem) -> String {
+    let fields = fields_that_invalid_json_may_hide(problem);
     let found = match event.change.underlying_change() {
-        _ if !may_be_caused_by_invalid_json(problem) => None,
+        _ if fields.is_none() => None,
         Change::Message(message) => find_syntax_error(&message.content).map(|error| ("the message".to_owned(), error)),
         Change::Row(change) => change.after.as_ref().or(change.before.as_ref()).and_then(|row| {
-            let text = problem.to_string();
+            let fields = fields.as_ref()?;
             // A path into a column shows that the pipeline expects JSON there.
             let is_read_as_json = |name: &str| {
                 ["`", "`after.", "`before."]
                     .iter()
-                    .any(|start| text.contains(&format!("{start}{name}.")))
+                    .any(|start| fields.contains(&format!("{start}{name}.")))
             };
             let cells = change.table.columns.iter().zip(&row.values);
             cells
@@ -32,14 +33,23 @@ pub(super) fn describe_broken_json(event: &ChangeEvent, problem: &EventProblem) 
     })
 }
 
-fn may_be_caused_by_invalid_json(problem: &EventProblem) -> bool {
-    problem.is_missing_field()
-        || matches!(
-            problem,
-            EventProblem::MaskedNotJson { .. }
-                | EventProblem::NoSchema { .. }
-                | EventProblem::PayloadLacks { .. }
-                | EventProblem::NoTableTopic { .. }
-                | EventProblem::NoTableUrl { .. }
-        )
+/// The paths that the event lacks, each in backticks. `None` if invalid JSON cannot be the cause of the problem.
+fn fields_that_invalid_json_may_hide(problem: &EventProblem) -> Option<String> {
+    match problem {
+        EventProblem::NoPayload { field }
+        | EventProblem::NoAdditionalField { field, .. }
+        | EventProblem::NoSinkPayload { field, .. }
+        | EventProblem::NoExchange { field }
+        | EventProblem::NoUrl { field }
+        | EventProblem::NoTableUrl { field, .. }
+        | EventProblem::MaskedNotJson { path: field, .. } => Some(format!("`{field}`")),
+        EventProblem::StrictFields { fields }
+        | EventProblem::FieldsMissing { fields }
+        | EventProblem::StrictTopic { tried: fields, .. }
+        | EventProblem::NoTopic { tried: fields, .. }
+        | EventProblem::NoTableTopic { tried: fields, .. }
+        | EventProblem::NoSchema { event: fields, .. }
+        | EventProblem::PayloadLacks { paths: fields } => Some(fields.clone()),
+        _ => None,
+    }
 }

@@ -16,31 +16,23 @@ use tailpost_core::dead_letter::DeadLetterReason;
 use tailpost_core::event::{Change, ChangeEvent, SelectedAs};
 use tailpost_core::position::EventPosition;
 use tailpost_core::record::{EventMetadata, HeaderList, Record};
-use tailpost_core::report::diagnosis::Diagnosis;
+use tailpost_core::report::{Diagnosis, Failure, diagnosis};
 use tailpost_core::skip::SkipReason;
 
-/// Stored dead letters have these words in their error, so they must not change.
-const AFTER_MASKING: &str = "after masking by the processor";
 const MASK_REMEDY: &str = "correct the schema and run `tailpost dlq replay`. If the mask is wrong, the dead letter lacks the value: \
      correct the mask and run `tailpost replay --kept`, or without `cleanup` `tailpost replay --since TIME --id EVENT_ID`";
 
-/// Whether a dead letter's error says that a mask changed the event before a schema refused it.
-pub fn was_refused_after_masking(stored_error: &str) -> bool {
-    stored_error.contains(AFTER_MASKING)
-}
-
-/// Replaces the remedy of a failed replay if the dead letter's stored error names a mask. A replay does not mask again, so
-/// its own error cannot name the mask.
-pub fn with_remedy_for_masked_event(replay_error: String, stored_error: &str) -> String {
-    if !was_refused_after_masking(stored_error) {
-        return replay_error;
-    }
-    let cause = Diagnosis::from_message(replay_error).cause;
-    format!("{cause}; a mask changed the event before it was stored. Remedy: {MASK_REMEDY}")
+/// Replaces the remedy for a replay's error, because the event was stored after a mask had changed it.
+pub fn with_remedy_for_masked_event(replay_error: Diagnosis) -> Diagnosis {
+    diagnosis!(
+        "{}; a mask changed the event before it was stored",
+        replay_error.without_remedies()
+    )
+    .with_remedy(MASK_REMEDY)
 }
 
 /// An event that could not be processed. The pipeline's error policy decides what happens to it.
-#[derive(Debug, thiserror::Error)]
+#[derive(Debug, thiserror::Error, Failure)]
 #[error("{event} at {position}: {}{}{problem}", describe_broken_json(change, problem), progress.describe_suspected_mask())]
 pub struct ProcessError {
     /// A description of the event: its kind, and its table or message prefix.
@@ -69,7 +61,7 @@ impl ChainProgress {
     fn describe_suspected_mask(&self) -> String {
         self.suspected_mask
             .as_ref()
-            .map_or_else(String::new, |id| format!("{AFTER_MASKING} `{id}`, "))
+            .map_or_else(String::new, |id| format!("after masking by the processor `{id}`, "))
     }
 }
 
@@ -112,6 +104,10 @@ impl ProcessError {
         }
     }
 
+    pub(crate) fn may_be_caused_by_mask(&self) -> bool {
+        self.progress.suspected_mask.is_some()
+    }
+
     pub fn kind(&self) -> ProcessErrorKind {
         self.problem.kind()
     }
@@ -134,7 +130,7 @@ impl ProcessError {
                  --since TIME --id EVENT_ID` while the log or the table has the event",
             );
         }
-        if self.progress.suspected_mask.is_some() {
+        if self.may_be_caused_by_mask() {
             return Some(MASK_REMEDY);
         }
         (self.progress.unencoded.is_some() || self.problem.lacks_usable_schema()).then_some(

@@ -3,23 +3,22 @@
 use tailpost_config::pipeline::{BrokenRuleAction, OnUpdate};
 use tailpost_core::dead_letter::DeadLetterReason;
 use tailpost_core::record::encoded::RecordPart;
+use tailpost_core::report::{Diagnosis, Failure};
 use tailpost_core::sequence_fault::SequenceFault;
 use tailpost_json::TextFault;
 
 use super::ProcessErrorKind;
 
 /// The reason why an event cannot become a record.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error, Failure)]
 pub enum EventProblem {
     #[error(
         "there is no field `{field}` for the payload: expected the JSON member or column that `columns.payload` \
          names (its value may be null)"
     )]
     NoPayload { field: String },
-    #[error(
-        "there is no field `{field}` for {place}. Remedy: add this JSON member or column (its value may be null), or \
-         set `on_missing: skip`"
-    )]
+    #[error("there is no field `{field}` for {place}")]
+    #[remedy("add this JSON member or column (its value may be null), or set `on_missing: skip`")]
     NoAdditionalField { place: String, field: String },
     #[error(
         "`{field}` is not a time from 1970 to 9999-12-30: expected a date and time, or a number of s, ms, us or ns since 1970 \
@@ -31,20 +30,18 @@ pub enum EventProblem {
          or ns since 1970 that is at least 10^8"
     )]
     NoTimeForTemplate { prefix: &'static str, field: String },
-    #[error(
-        "its library has scheduled the message for later, and tailpost sends every event at once. Remedy: keep it as \
-         a dead letter, and run `tailpost dlq replay` when it is due"
-    )]
+    #[error("its library has scheduled the message for later, and tailpost sends every event at once")]
+    #[remedy("keep it as a dead letter, and run `tailpost dlq replay` when it is due")]
     Scheduled,
-    #[error(
-        "the event lacks the field `{field}`, which the sink's `{key}` needs. Remedy: add the field, or correct `{key}`"
-    )]
+    #[error("the event lacks the field `{field}`, which the sink's `{key}` needs")]
+    #[remedy("add the field, or correct `{key}`")]
     NoSinkPayload { key: &'static str, field: String },
     #[error(
         "`{field}` holds no headers: expected a JSON object, a list of pairs, an hstore, or two arrays of one length"
     )]
     NoHeaders { field: String },
-    #[error("`{field}` is not Base64. Remedy: if the application stores plain text there, remove `as: base64`")]
+    #[error("`{field}` is not Base64")]
+    #[remedy("if the application stores plain text there, remove `as: base64`")]
     NotBase64 { field: String },
     #[error(
         "`{field}` is not a valid partition: expected an integer from 0 to 2147483647, or null to partition by key"
@@ -56,10 +53,8 @@ pub enum EventProblem {
         "`strict` found no text in {fields}: expected a non-empty text, a number or a boolean in each of these fields"
     )]
     StrictFields { fields: String },
-    #[error(
-        "`strict` found no topic: {tried}. Remedy: {remedy}; `strict: false` would send all such events to {later}, \
-         where their consumers may miss them"
-    )]
+    #[error("`strict` found no topic: {tried}")]
+    #[remedy("{remedy}; `strict: false` would send all such events to {later}, where their consumers may miss them")]
     StrictTopic {
         tried: String,
         remedy: TopicRemedy,
@@ -67,18 +62,16 @@ pub enum EventProblem {
     },
     #[error("`{field}` is not valid text: {fault}; expected a value that can be written as UTF-8")]
     NotText { field: String, fault: TextFault },
-    #[error(
-        "the payload is not UTF-8, but the envelope requires UTF-8. Remedy: set `raw_payload: true` to publish the \
-         bytes unchanged"
-    )]
+    #[error("the payload is not UTF-8, but the envelope requires UTF-8")]
+    #[remedy("set `raw_payload: true` to publish the bytes unchanged")]
     PayloadNotText,
     #[error(
         "the CloudEvents attribute `{attribute}` has a control character or a Unicode noncharacter: expected text \
          without such characters"
     )]
     IllegalAttribute { attribute: &'static str },
-    #[error("{reason}")]
-    Unreadable { reason: String },
+    #[error("{}", reason.cause())]
+    Unreadable { reason: Diagnosis },
     #[error("the change has no new row: expected a new row in every INSERT")]
     NoNewRow,
 
@@ -94,22 +87,16 @@ pub enum EventProblem {
     #[error("`{path}` cannot be masked: {place} is not JSON; expected JSON, or no mask rule for a path inside it")]
     MaskedNotJson { path: String, place: &'static str },
 
-    #[error(
-        "there is no schema of version `{version}` for {event}. Remedy: add the schema, or set `on_missing_schema: \
-         allow`"
-    )]
+    #[error("there is no schema of version `{version}` for {event}")]
+    #[remedy("add the schema, or set `on_missing_schema: allow`")]
     NoSchema { event: String, version: String },
-    #[error(
-        "the event's schema `{schema}` in the registry cannot be used: it {fault}. Remedy: register a usable version, or \
-         choose another subject or version in the pipeline file"
-    )]
+    #[error("the event's schema `{schema}` in the registry cannot be used: it {fault}")]
+    #[remedy("register a usable version, or choose another subject or version in the pipeline file")]
     SchemaUnusable { schema: String, fault: String },
     #[error("the payload does not match its schema `{schema}`: {faults}")]
     SchemaViolated { schema: String, faults: String },
-    #[error(
-        "the {part} cannot be encoded: the registry lacks {wanted} in subject `{subject}`. Remedy: register the schema, \
-         or correct `{}` of the sink", part.config_key()
-    )]
+    #[error("the {part} cannot be encoded: the registry lacks {wanted} in subject `{subject}`")]
+    #[remedy("register the schema, or correct `{}` of the sink", part.config_key())]
     NoEncodingSchema {
         part: RecordPart,
         subject: String,
@@ -120,9 +107,8 @@ pub enum EventProblem {
          `latest`"
     )]
     IllegalSchemaVersion { subject: String, version: String },
-    #[error(
-        "the {part} does not fit version {version} of subject `{subject}` {mismatch}. Remedy: if the event is right, {remedy}"
-    )]
+    #[error("the {part} does not fit version {version} of subject `{subject}` {mismatch}")]
+    #[remedy("if the event is right, {remedy}")]
     NotEncodable {
         part: RecordPart,
         subject: String,
@@ -159,9 +145,11 @@ pub enum EventProblem {
     )]
     KeyConflict { fields: String, action: BrokenRuleAction },
 
-    #[error(
-        "the outbox row was updated, but only an INSERT is an event, so the update is not published. Remedy: insert a \
-         new row for each event, and set `on_update: {}` in the outbox processor to {}", suggest_more_lenient_on_update(*on_update).0, suggest_more_lenient_on_update(*on_update).1
+    #[error("the outbox row was updated, but only an INSERT is an event, so the update is not published")]
+    #[remedy(
+        "insert a new row for each event, and set `on_update: {}` in the outbox processor to {}",
+        suggest_more_lenient_on_update(*on_update).0,
+        suggest_more_lenient_on_update(*on_update).1
     )]
     Updated { on_update: OnUpdate },
 
@@ -170,20 +158,22 @@ pub enum EventProblem {
          without `tables`"
     )]
     NotTaken,
-    #[error(
-        "the event has no topic: {tried}. Remedy: {remedy}{}", remedy.default_topic_warning()
-    )]
+    #[error("the event has no topic: {tried}")]
+    #[remedy("{remedy}{}", remedy.default_topic_warning())]
     NoTopic { tried: String, remedy: TopicRemedy },
     #[error(
         "the event has no exchange: the sink's `exchange` finds no usable text in `{field}`; expected a text without a \
          slash, a number or a boolean in that field"
     )]
     NoExchange { field: String },
-    #[error("the event has no topic: {tried}. Remedy: {remedy}")]
+    #[error("the event has no topic: {tried}")]
+    #[remedy("{remedy}")]
     NoTableTopic { tried: String, remedy: MissingValueRemedy },
-    #[error("the event has no URL: the sink's `url` finds no text in `{field}`. Remedy: {remedy}")]
+    #[error("the event has no URL: the sink's `url` finds no text in `{field}`")]
+    #[remedy("{remedy}")]
     NoTableUrl { field: String, remedy: MissingValueRemedy },
-    #[error("the event has no key: the sink's `{key}` needs the field `{field}`. Remedy: {remedy}")]
+    #[error("the event has no key: the sink's `{key}` needs the field `{field}`")]
+    #[remedy("{remedy}")]
     KeyNotLogged {
         key: &'static str,
         field: String,
@@ -199,15 +189,14 @@ pub enum EventProblem {
     )]
     IllegalUrl { field: String },
     #[error(
-        "{origin} gives a topic that kafka does not allow: {fault}; expected 1 to 249 characters from a-z A-Z 0-9 . \
-         _ -. Remedy: correct the name; `route` of an outbox processor can build a topic from parts of a field"
+        "{origin} gives a topic that kafka does not allow: {fault}; expected 1 to 249 characters from a-z A-Z 0-9 . _ \
+         -"
     )]
+    #[remedy("correct the name; `route` of an outbox processor can build a topic from parts of a field")]
     IllegalTopic { origin: String, fault: TopicFault },
 
-    #[error(
-        "`{name}` sent {bytes} bytes, over the limit of {limit}. Remedy: raise `max_message_bytes` of the source to \
-         accept events of this size"
-    )]
+    #[error("`{name}` sent {bytes} bytes, over the limit of {limit}")]
+    #[remedy("raise `max_message_bytes` of the source to accept events of this size")]
     Oversized { name: String, bytes: u64, limit: u64 },
 }
 
@@ -256,23 +245,6 @@ impl TopicRemedy {
 }
 
 impl EventProblem {
-    /// Whether the event lacks a field. Its row may have that value: the log can leave a column out, and an operator can
-    /// fill it later.
-    pub(super) fn is_missing_field(&self) -> bool {
-        matches!(
-            self,
-            Self::NoPayload { .. }
-                | Self::NoAdditionalField { .. }
-                | Self::NoSinkPayload { .. }
-                | Self::StrictFields { .. }
-                | Self::StrictTopic { .. }
-                | Self::FieldsMissing { .. }
-                | Self::NoTopic { .. }
-                | Self::NoExchange { .. }
-                | Self::NoUrl { .. }
-        )
-    }
-
     /// The reason to record if the event becomes a dead letter, and a word with more detail for the dead letter's
     /// headers.
     pub fn dead_letter_reason_and_detail(&self) -> (DeadLetterReason, &'static str) {
@@ -404,7 +376,7 @@ pub enum MissingValueRemedy {
          processor of type `filter` with `ops: [insert, update, delete]`"
     )]
     NoRow,
-    #[error("expected a text, a number or a boolean in that field of every change")]
+    #[error("put a text, a number or a boolean into that field of every change")]
     Text,
 }
 

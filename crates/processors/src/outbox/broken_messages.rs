@@ -54,7 +54,7 @@ mod tests {
             sample::published(chain.process(sample::message(content)));
             let notices = chain
                 .take_unknown_columns()
-                .filter(|(_, effect, _)| effect.contains("not valid JSON"));
+                .filter(|(_, effect, _)| effect.line().contains("not valid JSON"));
             assert_eq!(notices.flat_map(|(_, _, found)| found).count(), count, "{content}");
         }
     }

@@ -6,6 +6,7 @@ use sample::*;
 use tailpost_config::pipeline::{ErrorPolicies, ErrorPolicy, OnUpdate};
 use tailpost_core::event::{ChangeOrigin, Operation, OversizedChange};
 use tailpost_core::position::{EventPosition, Lsn, PostgresEventPosition};
+use tailpost_core::report::Failure;
 use tailpost_core::row::ColumnKind;
 
 use super::*;
@@ -97,7 +98,7 @@ fn an_updated_outbox_row_is_handled_by_the_update_policy_of_the_first_matching_p
             (error.policy_config_key(), error.skip_reason()),
             ("on_update", SkipReason::OutboxUpdate)
         );
-        let text = error.to_string();
+        let text = error.diagnosis().line();
         for part in [
             format!("outbox row of `public.{name}` at 0"),
             format!("`on_update: {word}`"),

@@ -13,6 +13,7 @@ use tailpost_config::syntax::template::Template;
 use tailpost_core::event::{Change, ChangeEvent, LogMessage, Operation, RowChange, SelectedAs};
 use tailpost_core::position::{EventPosition, Lsn, Partial, PostgresEventPosition};
 use tailpost_core::record::Record;
+use tailpost_core::report::Failure;
 use tailpost_core::row::{CellValue, Column, ColumnKind, Row, Table};
 
 use crate::error::ProcessErrorKind;
@@ -253,7 +254,7 @@ pub(crate) fn published(outcome: Result<ProcessOutcome, ProcessError>) -> Record
 #[track_caller]
 pub(crate) fn failed(outcome: Result<ProcessOutcome, ProcessError>) -> (ProcessErrorKind, String) {
     let error = outcome.expect_err("an error");
-    (error.kind(), error.to_string())
+    (error.kind(), error.diagnosis().line())
 }
 
 pub(crate) fn header<'a>(record: &'a Record, name: &str) -> Option<&'a str> {

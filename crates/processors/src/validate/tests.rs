@@ -1,6 +1,7 @@
 use bytes::Bytes;
 use proptest::prelude::*;
 use tailpost_core::event::{Change, ChangeOrigin, OversizedChange, SelectedAs};
+use tailpost_core::report::Failure;
 use tailpost_core::row::{CellValue as Cell, ColumnKind};
 
 use super::*;
@@ -89,7 +90,7 @@ fn refusal(config: &pipeline::ValidateConfig, event: ChangeEvent) -> Option<Stri
             assert_eq!(format!("{:?}", error.change), before);
             assert_eq!(error.kind(), ProcessErrorKind::Invalid);
             assert_eq!(error.dead_letter_reason().label(), "schema_validation_failed");
-            Some(error.problem.to_string())
+            Some(error.problem.diagnosis().line())
         }
     }
 }

@@ -8,6 +8,7 @@ use sha2::{Digest, Sha256};
 use tailpost_config::pipeline;
 use tailpost_config::pipeline::BrokenRuleAction;
 use tailpost_core::position::EventPosition;
+use tailpost_core::report::{Diagnosis, Failure};
 use tailpost_stores::sequences::{SequenceNumbers, SharedSequenceNumbers};
 
 use super::{field_text, rule_key};
@@ -30,7 +31,7 @@ pub(crate) struct UniqueRule {
 pub struct KeyConflicts {
     pub count: u64,
     /// The text and the position of the last conflict that passed with a warning.
-    pub warned: Option<(String, String)>,
+    pub warned: Option<(Diagnosis, String)>,
 }
 
 impl UniqueRule {
@@ -90,7 +91,7 @@ impl UniqueRule {
         match self.on_conflict {
             BrokenRuleAction::Ignore => Ok(()),
             BrokenRuleAction::Warn => {
-                self.seen.warned = Some((problem.to_string(), at.to_string()));
+                self.seen.warned = Some((problem.diagnosis(), at.to_string()));
                 Ok(())
             }
             BrokenRuleAction::DeadLetter | BrokenRuleAction::Halt => Err(problem),

@@ -3,7 +3,7 @@
 use jiff::Timestamp;
 use tailpost_config::Pipeline;
 use tailpost_core::receipt::{RowFingerprint, SchemaRefs};
-use tailpost_core::report::error_text::error_chain;
+use tailpost_core::report::{Diagnosis, Failure};
 
 use super::dead_letters::DeadLetterIndex;
 use super::past::PastEventsComparison;
@@ -17,7 +17,7 @@ use crate::scan::{EventScan, ScanOutcome};
 pub enum TargetLook {
     Complete,
     /// No look can prove a delivery with this pipeline file. Holds the reason.
-    Unsupported(String),
+    Unsupported(Diagnosis),
 }
 
 /// `take` gets the table, the print and the schemas of each row whose record the target has.
@@ -29,7 +29,7 @@ pub async fn find_kept_rows_in_target(
     rows: PastEventSelection,
     start_progress: StartProgress,
     mut take: impl FnMut(&str, RowFingerprint, SchemaRefs),
-) -> Result<TargetLook, String> {
+) -> Result<TargetLook, Diagnosis> {
     let file_error = |error| describe_temporary_file_error(&error);
     let connecting = PastEventsComparison::connect(
         OutcomeTally::new(0, false),
@@ -43,16 +43,16 @@ pub async fn find_kept_rows_in_target(
         Some(reason) if !TargetReader::supports(&pipeline.sink) => return Ok(TargetLook::Unsupported(reason)),
         _ if !comparison.fingerprinter.compares_values => {
             return Ok(TargetLook::Unsupported(
-                "a row does not tell all of its envelope".to_owned(),
+                "a row does not tell all of its envelope".into(),
             ));
         }
-        Some(reason) => return Err(reason),
+        Some(reason) => return Err(reason.into()),
         None => {}
     }
     let begun_us = Timestamp::now().as_microsecond();
     let mut show_progress = start_progress("kept rows read");
     let mut scan = EventScan::open_past_events(pipeline, rows);
-    while let Some(events) = scan.next_events().await.map_err(|error| error_chain(&error))? {
+    while let Some(events) = scan.next_events().await.map_err(|error| error.diagnosis())? {
         for mut event in events {
             // A row without a time has the time of its reading, and its record may be anywhere in the topic.
             if event.time_us >= begun_us {

@@ -21,6 +21,8 @@ pub mod tally;
 
 use std::io;
 
+use tailpost_core::report::{Diagnosis, diagnosis};
+
 /// The clocks of the database and of the target may differ by this much.
 pub const CLOCK_SKEW_MS: i64 = 60_000;
 /// A template can make up a topic for each event.
@@ -32,8 +34,10 @@ pub type StartProgress = fn(&'static str) -> ShowProgress;
 /// Takes the count, and the finished part from 0 to 1 if that is known. Dropping it ends the display.
 pub type ShowProgress = Box<dyn FnMut(u64, Option<f64>) + Send>;
 
-pub fn describe_temporary_file_error(error: &io::Error) -> String {
-    format!("cannot use a temporary file: {error}. Remedy: set TMPDIR to a writable folder with free space")
+pub const TEMPORARY_FILE_REMEDY: &str = "set TMPDIR to a writable folder with free space";
+
+pub(crate) fn describe_temporary_file_error(error: &io::Error) -> Diagnosis {
+    diagnosis!("cannot use a temporary file: {error}").with_remedy(TEMPORARY_FILE_REMEDY)
 }
 
 /// The start of a key, a header's value or a payload, for `--show-values`.

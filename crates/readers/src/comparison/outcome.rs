@@ -2,6 +2,7 @@
 
 use serde::Serialize;
 use tailpost_config::{ErrorPolicy, Pipeline};
+use tailpost_core::report::{Failure, diagnosis};
 use tailpost_processors::ProcessError;
 
 use super::CLOCK_SKEW_MS;
@@ -83,11 +84,14 @@ impl EventRefusal {
         let problem = &error.problem;
         let is_skipped = policy == ErrorPolicy::Skip;
         let reason = if is_skipped {
-            format!("by `{}`: {problem}", error.policy_config_key())
+            diagnosis!("by `{}`: {problem}", error.policy_config_key())
         } else {
-            format!("it has no open dead letter, and today's pipeline file makes no record of it: {problem}")
+            diagnosis!("it has no open dead letter, and today's pipeline file makes no record of it: {problem}")
         };
-        Self { is_skipped, reason }
+        Self {
+            is_skipped,
+            reason: reason.line(),
+        }
     }
 
     fn outcome(&self) -> ExplainedOutcome {
@@ -228,11 +232,14 @@ impl OrderingKeyHistory {
                 spot @ UnverifiableRange {
                     partition: Some(other), ..
                 },
-            ) if !is_own(spot) => EventOutcome::CannotKnow.with_reason(format!(
-                "it may have gone to partition {other}, for example before the topic grew, and there {}",
-                spot.cause
-            )),
-            Some(spot) => EventOutcome::CannotKnow.with_reason(spot.cause.to_string()),
+            ) if !is_own(spot) => EventOutcome::CannotKnow.with_reason(
+                diagnosis!(
+                    "it may have gone to partition {other}, for example before the topic grew, and there {}",
+                    spot.cause
+                )
+                .line(),
+            ),
+            Some(spot) => EventOutcome::CannotKnow.with_reason(spot.cause.diagnosis().line()),
             None if clues.has_changed_twin => EventOutcome::CannotKnow
                 .with_reason("a record without an id has its key and timestamp, but another value"),
             None => EventOutcome::Missing.with_reason(""),

@@ -7,6 +7,7 @@ use tailpost_config::Pipeline;
 use tailpost_core::delivery::DeliveryError;
 use tailpost_core::receipt::SchemaRefs;
 use tailpost_core::record::{OrderingKey, REPLAYED_AT, Record};
+use tailpost_core::report::{Diagnosis, Failure, diagnosis};
 
 use super::dead_letters::DeadLetterIndex;
 use super::disk_sort::DiskSort;
@@ -122,11 +123,11 @@ impl PastEventsComparison {
         };
         let (Some(mut record), Ok(target)) = (record, &self.target) else {
             let unreadable = || {
-                let reason = format!(
+                let reason = diagnosis!(
                     "the pipeline has passed it without a dead letter, but {}",
                     self.target.as_ref().err()?
                 );
-                Some(EventOutcome::CannotKnow.with_reason(reason))
+                Some(EventOutcome::CannotKnow.with_reason(reason.line()))
             };
             let outcome = outcome::classify_undelivered_event(&label)
                 .or_else(unreadable)
@@ -185,13 +186,13 @@ impl PastEventsComparison {
         }
     }
 
-    pub(super) fn connection_error(&self) -> Option<String> {
-        self.target.as_ref().err().map(DeliveryError::to_string)
+    pub(super) fn connection_error(&self) -> Option<Diagnosis> {
+        self.target.as_ref().err().map(DeliveryError::diagnosis)
     }
 
     /// `take` gets each kept row for which the target has a record with the same id, key and value. Returns the reason why
     /// a part of the target could not be read; `None` if all of it was read.
-    pub(super) async fn find_kept_rows(mut self, mut take: impl FnMut(KeptRowLabel)) -> io::Result<Option<String>> {
+    pub(super) async fn find_kept_rows(mut self, mut take: impl FnMut(KeptRowLabel)) -> io::Result<Option<Diagnosis>> {
         let (mut matches, spots) = self.match_with_widening_search().await?;
         let mut matched = matches.events.read_sorted()?;
         while let Some(event) = matched.next_if(|_| true)? {
@@ -204,7 +205,7 @@ impl PastEventsComparison {
         }
         close_in_background(self.target);
         let unread = spots.values().flatten().find(|spot| spot.cause.is_failed_read());
-        Ok(unread.map(|spot| spot.cause.to_string()))
+        Ok(unread.map(|spot| spot.cause.diagnosis()))
     }
 
     fn add_expected_record(

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use serde::Serialize;
 use serde_json::Value;
 use tailpost_core::record::Record;
+use tailpost_core::report::diagnosis;
 use tailpost_json as json;
 use tailpost_processors::ProcessError;
 
@@ -107,8 +108,11 @@ pub(super) fn extra_record_difference(found: &Record) -> RecordDifference {
 }
 
 pub fn rejected_event_difference(error: &ProcessError) -> RecordDifference {
-    let remedy = format!("correct the file; otherwise `{}` decides", error.policy_config_key());
-    RecordPart::Record.into_difference(format!("this file makes no record: {}", error.problem), remedy)
+    let refusal = diagnosis!("this file makes no record: {}", error.problem).with_remedy(format!(
+        "correct the file; otherwise `{}` decides",
+        error.policy_config_key()
+    ));
+    RecordPart::Record.into_difference(refusal.cause(), refusal.remedy().unwrap_or_default())
 }
 
 /// `built` has the partition that the sink would choose.

@@ -8,6 +8,7 @@ use tailpost_config::syntax::schema_version::SchemaVersion;
 use tailpost_config::{EncodingConfig, Pipeline, SchemaChoice, SchemaFormat, SinkEncoding};
 use tailpost_core::record::Record;
 use tailpost_core::record::encoded::RecordPart;
+use tailpost_core::report::log_failure;
 use tailpost_encoding::RegistrySchemaId;
 use tailpost_processors::write_confluent_wire_format;
 
@@ -133,7 +134,12 @@ impl Reencoder {
                 Ok(RegistryAnswer::Schema(schema)) => _ = self.schemas.insert(key, Some(schema)),
                 Ok(_) => _ = self.schemas.insert(key, None),
                 Err(error) => {
-                    tracing::warn!(%error, id = id.0, "cannot fetch the schema of a stored record");
+                    log_failure!(
+                        warn,
+                        error = error,
+                        id = id.0,
+                        "cannot fetch the schema of a stored record"
+                    );
                     self.failed_requests += 1;
                 }
             }

@@ -18,6 +18,7 @@ use tailpost_clients::kafka::settings::{SettingsResource, fetch_settings};
 use tailpost_config::{KafkaConfig, Pipeline, ProcessorConfig};
 use tailpost_core::delivery::DeliveryError;
 use tailpost_core::record::{REPLAYED_AT, Record};
+use tailpost_core::report::diagnosis;
 
 use super::earlier_compaction::{TopicAndPartition, find_partitions_with_removed_records};
 use super::{
@@ -437,10 +438,11 @@ fn unverifiable_partition_range(partition: i32, cause: UnverifiableCause, until_
 
 fn explain_read_error(topic: &str, error: &KafkaError) -> DeliveryError {
     match error.rdkafka_error_code() {
-        Some(RDKafkaErrorCode::TopicAuthorizationFailed) => DeliveryError::refused(format!(
-            "the Kafka user may not read topic `{topic}`. Remedy: grant the ACL Read on the topic, or use a copy of the \
-             pipeline file with a consumer's login"
-        )),
+        Some(RDKafkaErrorCode::TopicAuthorizationFailed) => {
+            DeliveryError::refused(diagnosis!("the Kafka user may not read topic `{topic}`").with_remedy(
+                "grant the ACL Read on the topic, or use a copy of the pipeline file with a consumer's login",
+            ))
+        }
         _ => DeliveryError::unavailable(format!("cannot read topic `{topic}`: {error}")),
     }
 }

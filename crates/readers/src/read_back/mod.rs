@@ -19,6 +19,7 @@ pub use newest_records::{NewerIf, NewestRecordsByKey};
 use tailpost_config::{Pipeline, QueueTarget, SinkConfig};
 use tailpost_core::delivery::DeliveryError;
 use tailpost_core::record::Record;
+use tailpost_core::report::Failure;
 use tokio::task::block_in_place;
 pub use topic_sample::{TopicSample, TopicSampler};
 
@@ -63,7 +64,7 @@ pub struct UnverifiableRange {
     pub cause: UnverifiableCause,
 }
 
-#[derive(Debug, Clone, thiserror::Error)]
+#[derive(Debug, Clone, thiserror::Error, Failure)]
 pub enum UnverifiableCause {
     #[error("retention may have removed the records of that time")]
     Retention,

@@ -9,6 +9,7 @@ use tailpost_clients::redis::{RedisConnection, RedisNodes, reply_text};
 use tailpost_config::{RedisConfig, RedisEntry};
 use tailpost_core::delivery::DeliveryError;
 use tailpost_core::record::{Header, Record};
+use tailpost_core::report::diagnosis;
 use tailpost_sink_queues::ABSENT_IN_REDIS;
 use tokio::time::timeout;
 
@@ -126,7 +127,7 @@ async fn query<T: FromRedisValue>(connection: &mut RedisConnection, command: &Cm
         answer.map_err(|_| DeliveryError::unavailable(format!("Redis gives no answer within {READ_TIMEOUT:?}")))?;
     let answer = answer.map_err(|failure| match failure.code.as_deref() {
         Some("NOPERM") => DeliveryError::refused(
-            "the Redis user may not read the stream. Remedy: allow TYPE, XINFO and XRANGE".to_owned(),
+            diagnosis!("the Redis user may not read the stream").with_remedy("allow TYPE, XINFO and XRANGE"),
         ),
         _ => failure.error,
     })?;

@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use tailpost_config::Pipeline;
 use tailpost_core::record::Record;
+use tailpost_core::report::{Diagnosis, diagnosis, log_failure};
 use tokio::sync::mpsc;
 
 use crate::comparison::fingerprint::Fingerprinter;
@@ -13,9 +14,12 @@ use crate::read_back::{NewerIf, NewestRecordsByKey, ReadPurpose, TargetReader};
 
 const MAX_CHECKED_TOPICS: usize = 1000;
 
-pub const MAY_ERASE_NEWER_RECORD: &str = "the topic is compacted, and the key's last record is another \
-    event that may be newer. Remedy: list the key's events with `tailpost verify --where`. If this event is the \
-    newest, send it with --overwrite, which erases that record";
+pub fn may_erase_newer_record() -> Diagnosis {
+    diagnosis!("the topic is compacted, and the key's last record is another event that may be newer").with_remedy(
+        "list the key's events with `tailpost verify --where`. If this event is the newest, send it with --overwrite, \
+         which erases that record",
+    )
+}
 
 /// All sessions of a replay's sink share one guard.
 pub struct NewerRecordGuard {
@@ -83,9 +87,15 @@ pub async fn warn_if_newer_records_may_be_erased(pipeline: Pipeline, mut topics:
         let Some(next) = topics.recv().await else { return };
         topic = next;
     }
-    tracing::warn!(
-        "a replayed event can erase a newer record of its key: `{topic}` is compacted, has `max_msgs_per_subject`, or \
-         does not show its settings. Remedy: if it has newer records, replay with --to another topic. After a replay, let the \
-         application write the present state again, or replay the later events from the log if it still has them"
+    log_failure!(
+        warn,
+        diagnosis!(
+            "a replayed event can erase a newer record of its key: `{topic}` is compacted, has \
+             `max_msgs_per_subject`, or does not show its settings"
+        )
+        .with_remedy(
+            "if it has newer records, replay with --to another topic. After a replay, let the application write the \
+             present state again, or replay the later events from the log if it still has them"
+        )
     );
 }

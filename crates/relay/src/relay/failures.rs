@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use tailpost_core::acks::DeliveryFailure;
 use tailpost_core::delivery::DeliveryErrorKind;
+use tailpost_core::report::Failure;
 use tailpost_sink::SinkError;
 use tokio::time::Instant;
 

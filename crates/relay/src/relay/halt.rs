@@ -1,15 +1,14 @@
 //! Halts the relay. Whatever the cause, the relay takes no further event, waits up to the drain timeout for the
 //! earlier records, and passes on the position after them. So a restart does not send them again.
 
+use super::failures::is_permanent;
+use super::{Relay, RelayEnd};
 use tailpost_clients::schema_registry::RegistryError;
 use tailpost_core::acks::{DeliveryFailure, Seq};
 use tailpost_core::delivery::DeliveryError;
-use tailpost_core::report::diagnosis::Diagnosis;
+use tailpost_core::report::Failure;
 use tailpost_processors::{DeadLetterError, ProcessError};
 use tailpost_sink::Sink;
-
-use super::failures::is_permanent;
-use super::{Relay, RelayEnd};
 
 /// In place of a sequence number: the halting event comes after all records in flight.
 pub(super) const UNSENT: Seq = Seq(u64::MAX);
@@ -66,13 +65,13 @@ impl<S: Sink> Relay<S> {
 }
 
 /// An event that stops the pipeline because it must not be skipped.
-#[derive(Debug, thiserror::Error)]
+#[derive(Debug, thiserror::Error, Failure)]
 pub enum HaltError {
-    #[error("{}", Diagnosis::from_message(error).append_cause_and_remedy("; ", format!("policy {}: halt", error.policy_config_key())))]
+    #[error("{error}; policy {}: halt", error.policy_config_key())]
     Process { error: ProcessError },
-    #[error("event at {at}: {}", Diagnosis::from_message(error).append_cause_and_remedy("; ", "policy errors.rejected: halt"))]
+    #[error("event at {at}: {error}; policy errors.rejected: halt")]
     Rejected { at: String, error: DeliveryError },
-    #[error("{}", Diagnosis::from_message(error).append_cause_and_remedy("; it cannot be dead-lettered: ", reason))]
+    #[error("{error}; it cannot be dead-lettered: {reason}")]
     ProcessWithoutDeadLetter {
         error: ProcessError,
         reason: DeadLetterError,
@@ -84,8 +83,8 @@ pub enum HaltError {
     #[error("cannot fetch the schema for the event at {at}: {error}")]
     Schema { at: String, error: RegistryError },
     #[error(
-        "cannot store the dead letter of the event at {at}: {}",
-        Diagnosis::from_message(error).append_cause_and_remedy("; ", "the pipeline stops, because the event would be lost")
+        "cannot store the dead letter of the event at {at}: {error}; the pipeline stops, because the event would be \
+         lost"
     )]
     DeadLetter { at: String, error: DeliveryError },
     /// Adds the sink's id to the error, in a pipeline with several sinks.

@@ -1,23 +1,21 @@
 //! The relay's loop. Each turn acts on the sink's reports, sends what it can, and then waits for something to change.
 
+use super::halt::UNSENT;
+use super::transaction::SinkTransaction;
+use super::update::RelayUpdate;
+use super::window::ACK_BATCH_DELAY;
+use super::{Relay, RelayEnd, RelayOutcome};
 use std::time::Duration;
-
 use tailpost_core::batch::LogBatch;
 use tailpost_core::delivery::DeliveryError;
 use tailpost_core::position::Position;
-use tailpost_core::report::error_text::error_chain;
+use tailpost_core::report::{Failure, log_failure};
 use tailpost_core::status::State;
 use tailpost_core::time::timer::sleep_until_or_forever;
 use tailpost_sink::{Sink, SinkError};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::sync::CancellationToken;
-
-use super::halt::UNSENT;
-use super::transaction::SinkTransaction;
-use super::update::RelayUpdate;
-use super::window::ACK_BATCH_DELAY;
-use super::{Relay, RelayEnd, RelayOutcome};
 
 /// With this many records in flight, the sink may linger to fill its batches even while the relay waits for room.
 const LINGERING: usize = 1024;
@@ -230,7 +228,7 @@ impl<S: Sink> Relay<S> {
                     .acks()
                     .report_sink_broken(DeliveryError::unavailable(match error {
                         SinkError::Delivery(error) => error.text,
-                        error => error_chain(&error),
+                        error => error.diagnosis(),
                     }));
             }
             error if !error.is_transient() && self.transaction.is_none() && self.window.event_count() > 0 => {
@@ -260,7 +258,7 @@ impl<S: Sink> Relay<S> {
         // Close without delay: a sink that keeps sending after a failure could let later records overtake the failed
         // record.
         if let Err(error) = self.sink.close(Instant::now()).await {
-            tracing::debug!(error = %error_chain(&error), "the sink closed with an error");
+            log_failure!(debug, error = error, "the sink closed with an error");
         }
         let end = match (self.policy.halted.take().map(|halt| halt.end), end) {
             // A sink's later errors only follow from its first one.

@@ -47,6 +47,7 @@ pub(crate) use refusal_search::{RefusalSearchProgress, RefusalSearchState};
 use sending::UnsentRecord;
 use sent_events::SentEvents;
 use tailpost_config::{DeliveryConfig, ErrorPolicies};
+use tailpost_core::report::Failure;
 use tailpost_core::status::PipelineStatus;
 use tailpost_processors::{DeadLetterBuilder, ProcessorChain};
 use tailpost_sink::{Sink, SinkError};

@@ -3,10 +3,12 @@
 //! A dead letter takes its event's place in the order. A skipped event is counted with its batch. A halt stops taking
 //! events and leaves the position just before the failed event.
 
-use std::fmt;
+use super::Relay;
+use super::halt::{HaltError, PendingHalt};
+use super::sending::UnsentRecord;
+use super::update::{RelayUpdate, SkippedEvent};
 use std::sync::Arc;
 use std::time::SystemTime;
-
 use tailpost_clients::schema_registry::RegistryError;
 use tailpost_config::{ErrorPolicies, ErrorPolicy};
 use tailpost_core::acks::Seq;
@@ -15,18 +17,13 @@ use tailpost_core::delivery::{DeliveryError, DeliveryErrorKind, RecordFault};
 use tailpost_core::position::EventPosition;
 use tailpost_core::record::Record;
 use tailpost_core::record::outgoing::OutgoingRecord;
-use tailpost_core::report::diagnosis::Diagnosis;
 use tailpost_core::report::log_throttle::{LogLineQuota, LogThrottle};
+use tailpost_core::report::{Failure, diagnosis, log_failure};
 use tailpost_core::skip::SkipReason;
 use tailpost_core::status::PipelineStatus;
 use tailpost_processors::{DeadLetterBuilder, ProcessError};
 use tailpost_sink::Sink;
 use tokio::time::Instant;
-
-use super::Relay;
-use super::halt::{HaltError, PendingHalt};
-use super::sending::UnsentRecord;
-use super::update::{RelayUpdate, SkippedEvent};
 
 /// An event whose record or dead letter the sink refused when it was sent alone. The next session applies the error
 /// policy to this event.
@@ -101,29 +98,30 @@ impl RelayErrorPolicies {
         at: &EventPosition,
         dead_letter: &DeadLetter,
         attempts: Option<u32>,
-        error: &dyn fmt::Display,
+        error: &dyn Failure,
+        names_position: bool,
         remedy: &str,
     ) {
         let reason = dead_letter.reason.label();
         if self.only_prints_dead_letters {
-            return tracing::warn!(%at, reason, %error, "the pipeline would refuse this event");
+            return log_failure!(warn, error = error, %at, reason, "the pipeline would refuse this event");
         }
+        let error = error.diagnosis().with_remedy(remedy);
         if let Some(spared) = self.dead_letter_lines.suppressed_count_if_may_log(Instant::now()) {
             let spared = (spared > 0).then_some(spared);
-            tracing::warn!(%at, reason, attempts, %error, remedy, spared, "event dead-lettered");
+            log_failure!(warn, error = error, %at, reason, attempts, spared, "event dead-lettered");
             if self.dead_letter_lines.is_used_up() {
                 tracing::warn!(
                     "the log leaves out further dead letters for up to a minute; `tailpost dlq list` shows all"
                 );
             }
         }
-        let error = Diagnosis::from_message(error).with_added_remedy(Some(remedy.to_owned()));
-        let at = at.to_string();
+
         // A processing error already contains the event's position, so do not repeat it.
-        self.status.record_dead_letter_cause(&if error.cause.contains(&at) {
-            format!("event dead-lettered: {error}")
+        self.status.record_dead_letter_cause(&if names_position {
+            diagnosis!("event dead-lettered: {error}")
         } else {
-            format!("event at {at} dead-lettered: {error}")
+            diagnosis!("event at {at} dead-lettered: {error}")
         });
     }
 
@@ -137,7 +135,7 @@ impl RelayErrorPolicies {
         if let Some(spared) = due {
             let reason = error.skip_reason().label();
             let spared = (spared > 0).then_some(spared);
-            tracing::warn!(at = %error.position, reason, error = %error, spared, "event skipped");
+            log_failure!(warn, error = error, at = %error.position, reason, spared, "event skipped");
         }
     }
 }
@@ -156,7 +154,7 @@ impl<S: Sink> Relay<S> {
                     Ok(dead_letter) => {
                         let remedy = error.dead_letter_remedy().unwrap_or(dead_letter.remedy());
                         self.policy
-                            .log_dead_letter(&error.position, &dead_letter, None, &error, remedy);
+                            .log_dead_letter(&error.position, &dead_letter, None, &error, true, remedy);
                         self.unsent = Some(UnsentRecord::new(dead_letter.into(), commit_time_us));
                     }
                     Err(reason) => self.halt(HaltError::ProcessWithoutDeadLetter { error, reason }),
@@ -242,12 +240,12 @@ impl<S: Sink> Relay<S> {
             (ErrorPolicy::DeadLetter, Some(dead_letters)) => {
                 let dead_letter = dead_letters.build_for_record(record, error, at, *attempts, SystemTime::now());
                 self.policy
-                    .log_dead_letter(at, &dead_letter, None, error, dead_letter.remedy());
+                    .log_dead_letter(at, &dead_letter, None, error, false, dead_letter.remedy());
                 return Some(dead_letter);
             }
             (ErrorPolicy::Skip, _) => {
                 let reason = SkipReason::Rejected;
-                tracing::warn!(at = %at, reason = reason.label(), error = %error, "event skipped");
+                log_failure!(warn, error = error, %at, reason = reason.label(), "event skipped");
                 self.skip_failed_event(SkippedEvent {
                     next: self.window.next_seq(),
                     reason,
@@ -283,8 +281,8 @@ impl<S: Sink> Relay<S> {
             Some(Ok(stub)) => {
                 const STORED: &str = "the dead letter is too large, so a stub without the payload is stored instead";
                 let remedy = stub.remedy();
-                tracing::warn!(at, %error, remedy, "{STORED}");
-                let cause = format!("event at {at} dead-lettered: {STORED}. Remedy: {remedy}");
+                log_failure!(warn, error = error.diagnosis().with_remedy(remedy), at, "{STORED}");
+                let cause = diagnosis!("event at {at} dead-lettered: {STORED}").with_remedy(remedy);
                 self.policy.status.record_dead_letter_cause(&cause);
                 return Some(stub);
             }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use tailpost_clients::schema_registry::{RegistryError, SchemaFetcher};
 use tailpost_core::report::log_throttle::LogThrottle;
+use tailpost_core::report::{diagnosis, log_failure};
 use tailpost_core::status::PipelineStatus;
 use tailpost_processors::{Notice, ProcessorChain, UnknownColumn};
 use tokio::time::Instant;
@@ -81,23 +82,23 @@ fn report_notice(processor: &str, notice: Notice, status: &PipelineStatus, throt
             let Some((text, at)) = faults.warned else { return };
             let Some(spared) = may_log("sequence") else { return };
             let spared = (spared > 0).then_some(spared);
-            tracing::warn!(%processor, at, error = text, spared, "an event of an aggregate is out of sequence");
+            log_failure!(warn, error = text, %processor, at, spared, "an event of an aggregate is out of sequence");
         }
         Notice::KeyConflicts(conflicts) => {
             status.update_totals(|totals| totals.key_conflicts += conflicts.count);
             let Some((text, at)) = conflicts.warned else { return };
             let Some(spared) = may_log("keys") else { return };
             let spared = (spared > 0).then_some(spared);
-            tracing::warn!(%processor, at, error = text, spared, "idempotency key used twice");
+            log_failure!(warn, error = text, %processor, at, spared, "idempotency key used twice");
         }
         // A misspelt mask would leak data, and a misspelt filter would drop events.
         Notice::UnknownColumns(effect, columns) => {
             for UnknownColumn { table, path, is_meant } in columns {
                 if is_meant {
-                    tracing::warn!(%processor, table, path, "{effect}");
+                    log_failure!(warn, effect, %processor, table, path);
                 } else {
                     // No warning here, because the rule may be meant for another table.
-                    tracing::info!(%processor, table, path, "{effect}");
+                    log_failure!(info, effect, %processor, table, path);
                 }
             }
         }
@@ -107,11 +108,19 @@ fn report_notice(processor: &str, notice: Notice, status: &PipelineStatus, throt
             "different events have the same id, so a target or a consumer may drop them as repeats; unless they are \
              repeats, set `columns.event_id` of the outbox processor to a unique field or to null"
         ),
-        Notice::NullValue(outbox) => tracing::warn!(
-            %processor,
-            outbox,
-            "an event has a null payload, so its record is a tombstone; a later UPDATE of the row is not sent. Remedy: \
-             write the payload in the INSERT, or set `tombstone_on_empty: true` of the outbox processor if tombstones are meant"
-        ),
+        Notice::NullValue(outbox) => {
+            log_failure!(
+                warn,
+                diagnosis!(
+                    "an event has a null payload, so its record is a tombstone; a later UPDATE of the row is not sent"
+                )
+                .with_remedy(
+                    "write the payload in the INSERT, or set `tombstone_on_empty: true` of the outbox processor if \
+                     tombstones are meant"
+                ),
+                %processor,
+                outbox
+            )
+        }
     }
 }

@@ -3,8 +3,10 @@
 //! Acknowledgements move the watermark. A refused record gets its error policy under its original sequence number, and
 //! the watermark waits until then. A failure ends the session.
 
+use super::halt::HaltError;
+use super::update::{ReachedPoint, RefusedRecord, RelayUpdate};
+use super::{Relay, RelayEnd};
 use std::time::SystemTime;
-
 use tailpost_config::ErrorPolicy;
 use tailpost_core::acks::{DeliveryFailure, RefusalReport, Seq};
 use tailpost_core::dead_letter::{DeadLetter, DeadLetterReason};
@@ -12,14 +14,10 @@ use tailpost_core::delivery::{DeliveryError, DeliveryErrorKind};
 use tailpost_core::failpoint;
 use tailpost_core::position::{EventPosition, Position};
 use tailpost_core::progress::{RecordOutcome, WatermarkProgress};
-use tailpost_core::report::diagnosis::Diagnosis;
+use tailpost_core::report::{diagnosis, log_failure};
 use tailpost_core::skip::SkipReason;
 use tailpost_sink::{ReturnReason, Sink, poll_reports_once};
 use tokio::sync::watch;
-
-use super::halt::HaltError;
-use super::update::{ReachedPoint, RefusedRecord, RelayUpdate};
-use super::{Relay, RelayEnd};
 
 impl<S: Sink> Relay<S> {
     /// Acts on all reports since the last call. Returns `Some` if the relay must end.
@@ -121,15 +119,13 @@ impl<S: Sink> Relay<S> {
                 // The target's answer may contain event data, so only the dead letter gets it.
                 let mut with_answer = error.clone();
                 if !said.is_empty() {
-                    with_answer.text = Diagnosis::from_message(&error)
-                        .append_cause_and_remedy(" ", format!("({said})"))
-                        .to_string();
+                    with_answer.text = diagnosis!("{error} ({said})");
                 }
                 let mut dead_letter =
                     dead_letters.build_for_record(record, &with_answer, &at, attempts, SystemTime::now());
                 self.gates.keep_row_of_dead_letter(&mut dead_letter, Some(seq));
                 self.policy
-                    .log_dead_letter(&at, &dead_letter, Some(attempts), &error, dead_letter.remedy());
+                    .log_dead_letter(&at, &dead_letter, Some(attempts), &error, false, dead_letter.remedy());
                 self.set_refused_record_outcome(RefusedRecord {
                     seq,
                     outcome: RecordOutcome::DeadLettered(reason),
@@ -141,7 +137,14 @@ impl<S: Sink> Relay<S> {
             }
             (ErrorPolicy::Skip, ..) => {
                 let reason = SkipReason::Rejected;
-                tracing::warn!(at, reason = reason.label(), attempts, error = %error, "event skipped");
+                log_failure!(
+                    warn,
+                    error = error,
+                    at,
+                    reason = reason.label(),
+                    attempts,
+                    "event skipped"
+                );
                 self.set_refused_record_outcome(RefusedRecord {
                     seq,
                     outcome: RecordOutcome::Skipped(reason),
@@ -169,7 +172,7 @@ impl<S: Sink> Relay<S> {
             let text = match given_back.reason {
                 ReturnReason::Rejected(error) => error.text,
                 ReturnReason::NoRoom | ReturnReason::CommitFirst => {
-                    "the sink has no room for the dead letter of a refused record".to_owned()
+                    "the sink has no room for the dead letter of a refused record".into()
                 }
             };
             let kind = DeliveryErrorKind::Unavailable;

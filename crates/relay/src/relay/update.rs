@@ -7,6 +7,7 @@ use tailpost_core::position::EventPosition;
 use tailpost_core::progress::{RecordOutcome, WatermarkProgress};
 use tailpost_core::record::outgoing::OutgoingRecord;
 use tailpost_core::record::{EventMetadata, Record};
+use tailpost_core::report::Failure;
 use tailpost_core::skip::SkipReason;
 
 use super::window::InFlightWindow;
@@ -60,7 +61,7 @@ pub(super) struct SkippedEvent<'a> {
     /// The record that the sink rejected; `None` if the event never became a record.
     pub(super) record: Option<&'a Record>,
     pub(super) attempts: u32,
-    pub(super) error: &'a dyn std::fmt::Display,
+    pub(super) error: &'a dyn Failure,
 }
 
 pub(super) struct RefusedRecord<'a> {
@@ -69,7 +70,7 @@ pub(super) struct RefusedRecord<'a> {
     /// The dead letter that replaces the record; `None` if the event is skipped.
     pub(super) dead_letter: Option<&'a DeadLetter>,
     pub(super) attempts: u32,
-    pub(super) error: &'a dyn std::fmt::Display,
+    pub(super) error: &'a dyn Failure,
 }
 
 pub(super) struct ReachedPoint<'a> {

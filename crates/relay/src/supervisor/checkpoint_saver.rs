@@ -6,10 +6,9 @@
 
 use std::sync::Arc;
 use std::time::Duration;
-
 use tailpost_core::failpoint;
 use tailpost_core::position::Position;
-use tailpost_core::report::error_text::error_chain;
+use tailpost_core::report::{Failure, log_failure};
 use tailpost_core::status::{PipelineStatus, RequiredAccess};
 use tailpost_stores::audit::AuditHandle;
 use tailpost_stores::checkpoints::{CheckpointError, CheckpointStore};
@@ -68,7 +67,7 @@ pub(super) async fn save_acked_positions<S: CheckpointStore>(
                 Err(error) => {
                     tries += 1;
                     last_tries += u32::from(ending);
-                    let text = error_chain(&error);
+                    let text = error.diagnosis();
                     let is_denied = error.is_auth_or_certificate_error()
                         && !error.needs_new_client()
                         && status.record_denial_if_allowed_to_wait(RequiredAccess::Checkpoint, &text);
@@ -76,8 +75,9 @@ pub(super) async fn save_acked_positions<S: CheckpointStore>(
                         return (store, Err(error));
                     }
                     if tries == 1 {
-                        tracing::error!(
-                            error = %text,
+                        log_failure!(
+                            error,
+                            error = text,
                             "the checkpoint cannot be saved; nothing is confirmed to the database until a save \
                              succeeds"
                         );
@@ -120,7 +120,6 @@ async fn wait_until_closed(acked: &mut watch::Receiver<Option<Position>>) {
 #[cfg(test)]
 mod tests {
     use std::sync::Mutex;
-
     use tailpost_core::position::{Lsn, PostgresPosition};
 
     use super::*;

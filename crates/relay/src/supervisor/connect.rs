@@ -1,17 +1,15 @@
 //! Keeps the source connected during one session. After a temporary error it reconnects and resumes after the last
 //! batch that it handed over.
 
+use super::parts::PartsFactory;
 use std::sync::Arc;
 use std::time::Duration;
-
 use tailpost_clients::backoff::Backoff;
 use tailpost_config::BackoffConfig;
-use tailpost_core::report::error_text::error_chain;
+use tailpost_core::report::{Diagnosis, Failure, RecoveryAction, log_failure};
 use tailpost_core::status::{PipelinePart, PipelineStatus, RequiredAccess, State};
-use tailpost_source::{LogChannel, RecoveryAction, RecoveryOverride, SourceError, SourceOptions};
+use tailpost_source::{LogChannel, RecoveryOverride, SourceError, SourceOptions};
 use tokio::time::{Instant, sleep};
-
-use super::parts::PartsFactory;
 
 /// A connection that lasted this long counts as healthy and resets the back-off.
 const MIN_HEALTHY_UPTIME: Duration = Duration::from_secs(10);
@@ -43,7 +41,7 @@ impl<P: PartsFactory> SourceConnector<P> {
         let waits_for_access = error.fault().is_access_denied
             && self
                 .status
-                .record_denial_if_allowed_to_wait(RequiredAccess::Source, &error_chain(error));
+                .record_denial_if_allowed_to_wait(RequiredAccess::Source, &error.diagnosis());
         waits_for_access || error.recovery_action() != RecoveryAction::Halt
     }
 
@@ -85,7 +83,11 @@ impl<P: PartsFactory> SourceConnector<P> {
                 // An apparent gap may only mean that another instance has advanced. The next session reads that
                 // instance's checkpoint.
                 Err(error) if may_pass || (claimed && error.fault().may_be_overtaken) => {
-                    tracing::debug!(error = %error_chain(&error), "the source failed while the pipeline was stopping");
+                    log_failure!(
+                        debug,
+                        error = error,
+                        "the source failed while the pipeline was stopping"
+                    );
                     return (Ok(()), self.recovery);
                 }
                 end => return (end, self.recovery),
@@ -95,7 +97,7 @@ impl<P: PartsFactory> SourceConnector<P> {
             if self.status.state() == State::Streaming && begun.elapsed() >= MIN_HEALTHY_UPTIME {
                 backoff.reset();
             }
-            let reason = error_chain(&error);
+            let reason = error.diagnosis();
             let wait = match error.recovery_action() {
                 RecoveryAction::RetryWhenThereIsRoom => Duration::ZERO,
                 RecoveryAction::StandBy | RecoveryAction::WaitForReader => STAND_BY,
@@ -125,38 +127,51 @@ impl<P: PartsFactory> SourceConnector<P> {
 }
 
 /// Enters the waiting state, and logs it only if the state or its reason is new.
-fn enter_waiting_for_other_reader(status: &PipelineStatus, reason: String) {
-    let state = State::Waiting { reason: reason.clone() };
+fn enter_waiting_for_other_reader(status: &PipelineStatus, reason: Diagnosis) {
+    let state = State::Waiting {
+        reason: reason.clone().into(),
+    };
     if status.state() != state {
-        tracing::warn!(reason, "waiting for another reader to end");
+        log_failure!(warn, reason = reason, "waiting for another reader to end");
     }
     status.enter_state(state);
 }
 
 /// Counts a restart and enters the waiting state. A repeated reason is logged at debug level only.
-pub(super) fn report_restart(status: &PipelineStatus, part: PipelinePart, reason: &str, wait: Duration) {
+pub(super) fn report_restart(status: &PipelineStatus, part: PipelinePart, reason: &Diagnosis, wait: Duration) {
     let what = part.name();
     status.record_component_retry(part, wait);
     status.update_totals(|totals| totals.restarts += 1);
     let has_changed = status.state()
         != State::Waiting {
-            reason: reason.to_owned(),
+            reason: reason.to_owned().into(),
         };
     if has_changed {
-        tracing::warn!(error = %reason, wait_ms = wait.as_millis(), "{what} is started again");
+        log_failure!(
+            warn,
+            error = reason,
+            wait_ms = wait.as_millis(),
+            "{what} is started again"
+        );
     } else {
-        tracing::debug!(error = %reason, wait_ms = wait.as_millis(), "{what} is started again");
+        log_failure!(
+            debug,
+            error = reason,
+            wait_ms = wait.as_millis(),
+            "{what} is started again"
+        );
     }
     status.enter_state(State::Waiting {
-        reason: reason.to_owned(),
+        reason: reason.to_owned().into(),
     });
 }
 
 #[cfg(test)]
 mod tests {
+    use super::*;
+    use crate::supervisor::several_sinks::sink_progress::SinkIndex;
     use std::collections::VecDeque;
     use std::sync::Mutex;
-
     use tailpost_clients::mysql::MysqlClientError;
     use tailpost_core::acks::Acks;
     use tailpost_core::position::Lsn;
@@ -170,9 +185,6 @@ mod tests {
     use tailpost_stores::checkpoints::file::FileStore;
     use tokio::sync::{mpsc, watch};
     use tokio_util::sync::CancellationToken;
-
-    use super::*;
-    use crate::supervisor::several_sinks::sink_progress::SinkIndex;
 
     /// A source whose connections end as the script says, one after another.
     struct Script(Mutex<VecDeque<Connection>>);

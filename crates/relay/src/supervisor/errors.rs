@@ -1,20 +1,17 @@
 //! The errors that end a session or a whole pipeline.
 
+use crate::relay::HaltError;
 use std::path::Path;
-
-use tailpost_core::report::diagnosis::Diagnosis;
-use tailpost_core::report::error_text::error_chain;
 use tailpost_core::report::shell::quote_for_shell;
+use tailpost_core::report::{Diagnosis, Failure};
 use tailpost_core::status::PipelinePart;
 use tailpost_sink::SinkError;
 use tailpost_source::SourceError;
 use tailpost_stores::checkpoints::CheckpointError;
 use tokio::task::JoinError;
 
-use crate::relay::HaltError;
-
 /// Why a pipeline ended.
-#[derive(Debug, thiserror::Error)]
+#[derive(Debug, thiserror::Error, Failure)]
 pub enum PipelineError {
     #[error(transparent)]
     Source(#[from] SourceError),
@@ -37,10 +34,10 @@ pub enum PipelineError {
 
 impl PipelineError {
     /// The line for the log and the status. It has no data of an event, so it says where to see the event of a halt.
-    pub(super) fn describe_for_operator(&self, pipeline: &str, state_dir: &Path) -> String {
+    pub(super) fn describe_for_operator(&self, pipeline: &str, state_dir: &Path) -> Diagnosis {
         let halt = match self {
             Self::Halted(halt) if !halt.is_setup_error() => halt,
-            _ => return Diagnosis::from_message(error_chain(self)).to_string(),
+            _ => return self.diagnosis(),
         };
         let folder = std::path::absolute(state_dir).unwrap_or_else(|_| state_dir.to_owned());
         let folder = format!("--state-dir {}", quote_for_shell(&folder.to_string_lossy()));
@@ -65,10 +62,7 @@ impl PipelineError {
                 _ => format!("`{command}` puts it aside (with{sink} if the other sinks take it)"),
             }
         });
-        Diagnosis::from_message(error_chain(self))
-            .with_added_remedy(hint)
-            .with_added_remedy(remedy)
-            .to_string()
+        self.diagnosis().with_remedies(hint).with_remedies(remedy)
     }
 
     /// Whether a later start may work once a server, a right or a setting is mended. False for a gap, an event, a foreign
@@ -85,29 +79,25 @@ impl PipelineError {
 }
 
 /// An error that ends a session. A new session may recover from it.
-#[derive(Debug, thiserror::Error)]
+#[derive(Debug, thiserror::Error, Failure)]
 pub(super) enum SessionError {
     #[error(transparent)]
     Sink(#[from] SinkError),
     #[error(transparent)]
+    #[retry(_0.is_transient() || _0.is_fenced())]
     Checkpoint(#[from] CheckpointError),
     #[error(transparent)]
+    #[retry]
     Source(#[from] SourceError),
     #[error("the process was suspended for {seconds} s, so another instance may have taken over")]
+    #[retry]
     Suspended { seconds: u64 },
     #[error("fewer than {size} of {of} sinks acknowledged a batch of events, and `commit_policy` requires that many")]
+    #[retry]
     NoQuorum { size: usize, of: usize },
 }
 
 impl SessionError {
-    pub(super) fn is_transient(&self) -> bool {
-        match self {
-            Self::Sink(error) => error.is_transient(),
-            Self::Checkpoint(error) => error.is_transient() || error.is_fenced(),
-            Self::Source(_) | Self::Suspended { .. } | Self::NoQuorum { .. } => true,
-        }
-    }
-
     /// Whether a stopping pipeline still counts as cleanly stopped after this error. It does if the next start or
     /// another instance will send the remaining events. A checkpoint that cannot be saved needs an operator.
     pub(super) fn allows_clean_stop(&self) -> bool {

@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use tailpost_config::{Pipeline, QueueTarget, RedisTopology};
+use tailpost_core::report::{diagnosis, log_failure};
 use tailpost_core::status::{PipelineStatus, TargetLoss, TargetLossState, TargetLossStore};
 use tailpost_stores::earlier_runs::{OneLineStateFile, StateFileKind};
 
@@ -70,10 +71,12 @@ impl TargetLossStore for TargetLossNote {
         let states: Vec<_> = self.sinks.iter().filter_map(|sink| sink.loss_state()).collect();
         let failure = note.write_json(&states).err().filter(|_| !states.is_empty());
         if let (false, Some(error)) = (self.is_failing.swap(failure.is_some(), Ordering::Relaxed), failure) {
-            tracing::warn!(
+            log_failure!(
+                warn,
+                diagnosis!("cannot save that the target may lack events, so a restart forgets it")
+                .with_remedy("make the file writable"),
                 %error,
-                file = %note.path.display(),
-                "cannot save that the target may lack events, so a restart forgets it. Remedy: make the file writable"
+                file = %note.path.display()
             );
         }
     }

@@ -11,6 +11,7 @@ use std::time::Duration;
 use tailpost_config::{Pipeline, SourceConfig};
 use tailpost_core::report::error_text::error_chain;
 use tailpost_core::report::shell::pipeline_arguments;
+use tailpost_core::report::{diagnosis, log_failure};
 use tailpost_core::status::{DeadLetterCounts, PipelineStatus, State};
 use tailpost_factories::sources;
 use tailpost_stores::dead_letters::DeadLetterCounter;
@@ -53,9 +54,12 @@ async fn warn_of_given_up_events(mut counter: DeadLetterCounter, arguments: Stri
     if let Ok(Ok(counts)) = spawn_blocking(move || counter.count()).await
         && counts.open > 0
     {
-        tracing::warn!(
-            count = counts.open,
-            "given-up events wait in the state folder. Remedy: send them with `tailpost dlq replay {arguments} --given-up --all`"
+        log_failure!(
+            warn,
+            diagnosis!("given-up events wait in the state folder").with_remedy(format!(
+                "send them with `tailpost dlq replay {arguments} --given-up --all`"
+            )),
+            count = counts.open
         );
     }
 }

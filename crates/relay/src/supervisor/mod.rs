@@ -24,10 +24,7 @@ mod tests;
 mod upkeep;
 pub mod without_checkpoint;
 
-use std::path::PathBuf;
-use std::sync::Arc;
-use std::time::Duration;
-
+use crate::relay::{RefusalSearchProgress, RefusalSearchState};
 use clean_stop::CleanStopMarker;
 use connect::report_restart;
 pub use errors::PipelineError;
@@ -38,9 +35,12 @@ use pipeline_sink::PipelineSink;
 pub use pipeline_sink::new_pipeline_status;
 use session::SessionCarryOver;
 pub use several_sinks::sink_progress::SinkIndex;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
 use tailpost_clients::backoff::Backoff;
 use tailpost_config::{OnFenced, Pipeline};
-use tailpost_core::report::error_text::error_chain;
+use tailpost_core::report::{Diagnosis, Failure, log_failure};
 use tailpost_core::status::{PipelineStatus, RequiredAccess, SourceStatus, State};
 use tailpost_source::{GivenFlag, ReadAhead, RecoveryOverride};
 use tailpost_stores::audit::AuditHandle;
@@ -50,8 +50,6 @@ use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use tracing::Instrument;
 use upkeep::MaintenanceTasks;
-
-use crate::relay::{RefusalSearchProgress, RefusalSearchState};
 
 /// How long an instance stands by after it was fenced twice in a row, so that the other instance can work.
 const FENCED_WAIT: Duration = Duration::from_secs(30);
@@ -131,10 +129,10 @@ pub async fn run(
 }
 
 /// Shows in the log and in the status that the pipeline has stopped, or has failed for this reason.
-pub fn report_end(status: &PipelineStatus, failure: Option<String>) {
+pub fn report_end(status: &PipelineStatus, failure: Option<Diagnosis>) {
     if let Some(reason) = failure {
-        tracing::error!(error = %reason, "pipeline failed and has stopped");
-        return status.enter_state(State::Failed { reason });
+        log_failure!(error, error = reason, "pipeline failed and has stopped");
+        return status.enter_state(State::Failed { reason: reason.into() });
     }
     status.enter_state(State::Stopped);
     let totals = status.snapshot().totals;
@@ -179,8 +177,9 @@ impl<P: PartsFactory> Supervisor<P> {
                 Some(error) if self.should_restart_session(&error) && !self.stop.is_cancelled() => error,
                 // Treat this failure like an expired drain timeout.
                 Some(error) if error.allows_clean_stop() => {
-                    tracing::warn!(
-                        error = %error_chain(&error),
+                    log_failure!(
+                        warn,
+                        error = error,
                         "the pipeline failed while it was stopping; unacknowledged events are sent again at the next \
                          start"
                     );
@@ -214,11 +213,11 @@ impl<P: PartsFactory> Supervisor<P> {
                 {
                     return Err(error.into());
                 }
-                SourceStatus::new(Arc::clone(&self.status)).enter_stand_by(error_chain(&error));
+                SourceStatus::new(Arc::clone(&self.status)).enter_stand_by(error.diagnosis());
                 self.sleep_unless_stopped(FENCED_WAIT).await;
             } else {
                 let wait = backoff.next_delay();
-                report_restart(&self.status, error.failed_component(), &error_chain(&error), wait);
+                report_restart(&self.status, error.failed_component(), &error.diagnosis(), wait);
                 self.sleep_unless_stopped(wait).await;
             }
             fenced_before = fenced;
@@ -233,7 +232,7 @@ impl<P: PartsFactory> Supervisor<P> {
         match error {
             SessionError::Checkpoint(error) if error.is_auth_or_certificate_error() => self
                 .status
-                .record_denial_if_allowed_to_wait(RequiredAccess::Checkpoint, &error_chain(error)),
+                .record_denial_if_allowed_to_wait(RequiredAccess::Checkpoint, &error.diagnosis()),
             error => error.is_transient(),
         }
     }

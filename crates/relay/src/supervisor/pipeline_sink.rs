@@ -1,9 +1,11 @@
 //! The settings and status of each sink of a pipeline.
 
+use super::parts::PartsFactory;
+use crate::relay::window::InFlightWindow;
+use crate::relay::{RefusalSearchState, RelayParts};
 use std::sync::Arc;
-
 use tailpost_config::{CommitPolicy, Pipeline, SinkConfig};
-use tailpost_core::report::error_text::error_chain;
+use tailpost_core::report::Failure;
 use tailpost_core::status::events::PipelineOutline;
 use tailpost_core::status::{PipelineStatus, RequiredAccess, StatusConfig};
 use tailpost_factories::sinks::acks_in_any_order;
@@ -12,10 +14,6 @@ use tailpost_sink::SinkError;
 use tailpost_stores::audit::AuditHandle;
 use tailpost_stores::checkpoints::CheckpointStore;
 use tailpost_stores::dead_letters::notifier::create_notices_for_webhook;
-
-use super::parts::PartsFactory;
-use crate::relay::window::InFlightWindow;
-use crate::relay::{RefusalSearchState, RelayParts};
 
 /// The settings and status of one sink.
 #[derive(Debug, Clone)]
@@ -52,7 +50,7 @@ impl PipelineSink {
 
     /// Makes a refusal of this access a passing failure, if the pipeline waits for it.
     pub(super) fn make_denial_retryable_if_allowed(&self, error: SinkError, access: RequiredAccess) -> SinkError {
-        let reason = error_chain(&error);
+        let reason = error.diagnosis();
         if error.is_access_denied() && self.status.record_denial_if_allowed_to_wait(access, &reason) {
             SinkError::Denied { reason }
         } else {

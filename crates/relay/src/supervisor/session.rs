@@ -1,22 +1,5 @@
 //! Runs one session: the source, the relays and the checkpoint saver, from their start until one of them fails.
 
-use std::mem;
-use std::sync::Arc;
-
-use tailpost_config::CommitPolicy;
-use tailpost_core::batch::LogBatch;
-use tailpost_core::position::Position;
-use tailpost_core::report::error_text::error_chain;
-use tailpost_core::status::{RequiredAccess, SourceStatus};
-use tailpost_sink::{Sink, SinkError};
-use tailpost_source::{BatchSender, CheckpointRequest, LogChannel, RecoveryOverride, SourceError, StartPositionSource};
-use tailpost_stores::checkpoints::{CheckpointError, CheckpointStore};
-use tokio::sync::{mpsc, watch};
-use tokio::task::JoinHandle;
-use tokio::time::Instant;
-use tokio_util::sync::CancellationToken;
-use tracing::Instrument;
-
 use super::Supervisor;
 use super::claim::ClaimOutcome;
 use super::connect::SourceConnector;
@@ -28,6 +11,21 @@ use super::several_sinks::sink_progress::SinkIndex;
 use crate::relay::window::{InFlightWindow, UnsettledCommit, WindowLimits};
 use crate::relay::{HaltError, RefusalSearchState, RelayEnd, RelayOutcome};
 use crate::supervisor::checkpoint_saver;
+use std::mem;
+use std::sync::Arc;
+use tailpost_config::CommitPolicy;
+use tailpost_core::batch::LogBatch;
+use tailpost_core::position::Position;
+use tailpost_core::report::{Failure, log_failure};
+use tailpost_core::status::{RequiredAccess, SourceStatus};
+use tailpost_sink::{Sink, SinkError};
+use tailpost_source::{BatchSender, CheckpointRequest, LogChannel, RecoveryOverride, SourceError, StartPositionSource};
+use tailpost_stores::checkpoints::{CheckpointError, CheckpointStore};
+use tokio::sync::{mpsc, watch};
+use tokio::task::JoinHandle;
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+use tracing::Instrument;
 
 /// Capacity of the batch channel from source to relay: just enough for both to work at the same time.
 pub(super) const CHANNEL: usize = 2;
@@ -394,7 +392,7 @@ fn classify_source_end(ended: Result<(), SourceError>) -> Result<Option<SessionE
 async fn close_sinks<S: Sink>(required: Vec<RequiredSink<S>>) {
     for RequiredSink { sink, .. } in required {
         if let Err(error) = sink.close(Instant::now()).await {
-            tracing::debug!(error = %error_chain(&error), "the sink closed with an error");
+            log_failure!(debug, error = error, "the sink closed with an error");
         }
     }
 }

@@ -17,6 +17,7 @@ use tailpost_clients::kafka::provider::KafkaProvider;
 use tailpost_clients::kafka::replicas;
 use tailpost_clients::kafka::wait_reason::SinkWaitReason;
 use tailpost_config as config;
+use tailpost_core::report::{Diagnosis, diagnosis};
 use tokio::time::sleep;
 
 use super::client::{DEFAULT_BATCH_SIZE, wanted_batch_size};
@@ -59,7 +60,7 @@ impl Stall {
 enum ClusterFinding {
     NoAnswer,
     /// The brokers answer. Holds the cause of the stall and its remedy, or `None` if no cause was found.
-    Answers(Option<String>),
+    Answers(Option<Diagnosis>),
     /// The brokers' request limit, in bytes, is too low for the records in flight.
     LowerLimit(u64),
 }
@@ -94,7 +95,7 @@ pub(crate) async fn watch_for_stalls(
                 continue;
             }
             if producer.certificates.have_changed() {
-                return context.request_sink_restart(RENEWED.to_owned());
+                return context.request_sink_restart(RENEWED.into());
             }
             stall = is_stalled.then(|| Stall {
                 destinations: context.lock_destinations().clone(),
@@ -118,7 +119,7 @@ pub(crate) async fn watch_for_stalls(
         let Some(producer) = producer.upgrade() else { return };
         match found {
             Ok(ClusterFinding::Answers(cause)) => producer.context().set_diagnosed_wait_cause(cause),
-            Ok(ClusterFinding::LowerLimit(bytes)) => producer.context().request_sink_restart(format!(
+            Ok(ClusterFinding::LowerLimit(bytes)) => producer.context().request_sink_restart(diagnosis!(
                 "the brokers turned out to accept requests of at most {bytes} bytes; the records in flight are sent \
                  again"
             )),
@@ -174,11 +175,13 @@ fn diagnose_wait_cause(kafka: &config::KafkaConfig, admin: &LazyKafkaAdmin, stal
     }
 }
 
-fn request_limit_hint(brokers: &str, bytes: u64, provider: KafkaProvider) -> String {
-    format!(
+fn request_limit_hint(brokers: &str, bytes: u64, provider: KafkaProvider) -> Diagnosis {
+    diagnosis!(
         "Kafka at {brokers} answers, but does not acknowledge a record of {bytes} bytes, which may be over the \
-         request limit of a broker or proxy. Remedy: {}; to let the event follow errors.rejected, set \
-         message.max.bytes in client_conf to that limit",
-        provider.request_size_limit_remedy()
+         request limit of a broker or proxy"
     )
+    .with_remedy(format!(
+        "{}; to let the event follow errors.rejected, set message.max.bytes in client_conf to that limit",
+        provider.request_size_limit_remedy()
+    ))
 }

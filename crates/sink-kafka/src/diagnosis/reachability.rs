@@ -17,6 +17,7 @@ use tailpost_clients::kafka::native::queue::NativeQueue;
 use tailpost_clients::kafka::provider::KafkaProvider;
 use tailpost_clients::kafka::wanted_security::explain_missing_answer;
 use tailpost_config as config;
+use tailpost_core::report::{Diagnosis, Failure, diagnosis};
 
 use crate::error::producer_creation_error;
 
@@ -27,21 +28,21 @@ const FIRST_ATTEMPT: Duration = Duration::from_secs(2);
 const STATISTICS_INTERVAL_MS: &str = "200";
 
 /// Why a cluster cannot be used. The texts are the same as a running sink shows.
-#[derive(Debug, thiserror::Error)]
+#[derive(Debug, thiserror::Error, Failure)]
 pub(crate) enum UnreachableReason {
     /// The brokers refuse the client or do not answer.
-    #[error("{0}")]
-    NoAnswer(String),
+    #[error("{}", .0.cause())]
+    NoAnswer(Diagnosis),
     /// A broker answers, but none of the advertised addresses accepts a connection.
-    #[error("{0}")]
-    Advertised(String),
+    #[error("{}", .0.cause())]
+    Advertised(Diagnosis),
 }
 
 /// Keeps what the client reports.
 struct ReachabilityContext {
     brokers: BootstrapBrokers,
     /// The first refusal.
-    refusal: OnceLock<String>,
+    refusal: OnceLock<Diagnosis>,
     /// The advertised addresses that the client learned by its own requests, as `host:port`.
     learned: Mutex<Vec<String>>,
 }
@@ -85,7 +86,7 @@ pub(crate) fn fetch_cluster_metadata(
         // By default, librdkafka forgets the advertised addresses as soon as it reaches none of them.
         .set("metadata.recovery.strategy", "none")
         .create_with_context(watch)
-        .map_err(|error| UnreachableReason::NoAnswer(producer_creation_error(&error, kafka).to_string()))?;
+        .map_err(|error| UnreachableReason::NoAnswer(producer_creation_error(&error, kafka).diagnosis()))?;
     let client = TokenRenewingClient::new(client, kafka);
     let reports = NativeQueue::main_queue_of(client.client());
     let watch = client.context();
@@ -101,7 +102,7 @@ pub(crate) fn fetch_cluster_metadata(
             client.poll(Duration::ZERO);
         }
         if let Some(refusal) = watch.refusal.get() {
-            return Err(UnreachableReason::NoAnswer(refusal.clone()));
+            return Err(UnreachableReason::NoAnswer(refusal.clone().into()));
         }
         // librdkafka asks for the brokers by itself. After that answer it closes the connection to the configured
         // address, and our request is lost if its answer has not arrived yet.
@@ -119,11 +120,12 @@ fn check_advertised_addresses(mut advertised: Vec<String>, brokers: &str) -> Res
     }
     advertised.sort();
     let advertised = advertised.join(", ");
-    Err(UnreachableReason::Advertised(format!(
-        "Kafka at {brokers} answers, but sends its clients to {advertised}, which cannot be reached from here. \
-         Remedy: {}",
-        KafkaProvider::from_addresses(&advertised).advertised_address_remedy()
-    )))
+    Err(UnreachableReason::Advertised(
+        diagnosis!(
+            "Kafka at {brokers} answers, but sends its clients to {advertised}, which cannot be reached from here"
+        )
+        .with_remedy(KafkaProvider::from_addresses(&advertised).advertised_address_remedy()),
+    ))
 }
 
 fn accepts_tcp_connections(address: &str) -> bool {

@@ -11,6 +11,7 @@ use rdkafka::ClientContext;
 use rdkafka::error::KafkaError;
 use tailpost_clients::kafka::native::tuning::ThrottleListener;
 use tailpost_core::delivery::DeliveryError;
+use tailpost_core::report::{Diagnosis, diagnosis, log_failure};
 use tailpost_core::time::timer::sleep_until_or_forever;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::{MissedTickBehavior, interval};
@@ -56,7 +57,7 @@ struct Driver<'a> {
     context: &'a SinkProducerContext,
     idle: HashMap<Address, Vec<BrokerConnection>>,
     /// The time and the cause of the last failed request.
-    setback: Option<(Instant, String)>,
+    setback: Option<(Instant, Diagnosis)>,
     is_setback_shown: bool,
     /// The brokers' own words for the errors of the last answer that had any, by topic.
     reasons: HashMap<Arc<str>, (Code, String)>,
@@ -180,9 +181,14 @@ impl Driver<'_> {
                 result: Err(code),
             } => {
                 if code == Code::OutOfOrderSequenceNumber {
-                    tracing::warn!(
-                        topic = &*topic,
-                        "a partition's leader may lack records that were acknowledged, as after an unclean election. Remedy: run `tailpost verify`"
+                    log_failure!(
+                        warn,
+                        diagnosis!(
+                            "a partition's leader may lack records that were acknowledged, as after an unclean \
+                             election"
+                        )
+                        .with_remedy("run `tailpost verify`"),
+                        topic = &*topic
                     );
                 }
                 let reason = self.reasons.get(&topic).filter(|(of, _)| *of == code);
@@ -235,9 +241,10 @@ impl Driver<'_> {
                 self.context.on_throttled(*throttle);
             }
             if let Some((name, result)) = results.iter().find(|(_, result)| result.code != Code::NoError) {
-                self.note_setback(format!(
+                self.note_setback(diagnosis!(
                     "Kafka at {broker} does not take the records of topic `{}`: {}",
-                    name.topic, result.code
+                    name.topic,
+                    result.code
                 ));
             }
         }
@@ -245,11 +252,11 @@ impl Driver<'_> {
     }
 
     fn report_connection_error(&mut self, broker: &Address, error: &ConnectionError) {
-        let text = format!("cannot write to Kafka at {broker}: {error}");
+        let text = diagnosis!("cannot write to Kafka at {broker}: {error}");
         match error.code {
             Code::UnsupportedVersion => self
                 .context
-                .report_sink_broken(DeliveryError::refused(format!("{text}. Remedy: {USE_LIBRDKAFKA}"))),
+                .report_sink_broken(DeliveryError::refused(diagnosis!("{text}").with_remedy(USE_LIBRDKAFKA))),
             Code::Inconsistent => self.context.request_sink_restart(text),
             code => {
                 if code == Code::OperationTimedOut {
@@ -263,7 +270,7 @@ impl Driver<'_> {
         }
     }
 
-    fn note_setback(&mut self, text: String) {
+    fn note_setback(&mut self, text: Diagnosis) {
         self.setback = Some((Instant::now(), text));
     }
 
@@ -288,7 +295,7 @@ impl Driver<'_> {
             Some((_, text)) if self.context.wait_reason().is_none() => {
                 self.is_setback_shown |= self
                     .context
-                    .show_slow_call(format!("{text}. Remedy: if this lasts, check that broker"));
+                    .show_slow_call(diagnosis!("{text}").with_remedy("if this lasts, check that broker"));
             }
             None if std::mem::take(&mut self.is_setback_shown) => self.context.end_slow_call(),
             _ => {}
@@ -301,7 +308,7 @@ impl Drop for Driver<'_> {
     fn drop(&mut self) {
         if std::thread::panicking() {
             self.context
-                .request_sink_restart("the Kafka producer's task failed; this is a bug in tailpost".to_owned());
+                .request_sink_restart("the Kafka producer's task failed; this is a bug in tailpost".into());
             self.shared.lock().goal = None;
         }
     }

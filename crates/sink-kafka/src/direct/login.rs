@@ -27,7 +27,14 @@ pub(super) async fn log_in(
     }
     let last = match (&login.tokens, mechanism) {
         (Some(tokens), _) => {
-            let answer = exchange(connection, tokens.wait_for_login_message().await.map_err(refused)?).await?;
+            let answer = exchange(
+                connection,
+                tokens
+                    .wait_for_login_message()
+                    .await
+                    .map_err(|why| refused(why.cause()))?,
+            )
+            .await?;
             // RFC 7628: the server refuses a token by a challenge with the reason.
             if !answer.auth_bytes.is_empty() {
                 exchange(connection, "\x01".to_owned()).await?;

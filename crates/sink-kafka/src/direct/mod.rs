@@ -26,6 +26,7 @@ use settings::DirectSettings;
 use tailpost_clients::kafka::transaction::{TransactionError, TransactionErrorKind, is_fenced};
 use tailpost_config::KafkaConfig;
 use tailpost_core::record::Record;
+use tailpost_core::report::diagnosis;
 use tailpost_core::report::finding::Finding;
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
@@ -120,7 +121,7 @@ impl DirectProducer {
                     }
                     return result.unwrap_or(Err(Code::PurgeQueue));
                 }
-                is_shown |= waiting.clone().is_some_and(|text| context.show_slow_call(text));
+                is_shown |= waiting.clone().is_some_and(|text| context.show_slow_call(text.into()));
             }
         };
         tokio::spawn(async move {
@@ -151,7 +152,7 @@ fn to_transaction_error(code: Code) -> TransactionError {
     TransactionError {
         kind,
         code,
-        reason: code.to_string(),
+        reason: code.to_string().into(),
     }
 }
 
@@ -256,10 +257,7 @@ pub(crate) async fn check_login(kafka: &KafkaConfig) -> Finding {
         Ok(()) => Finding::good(SUBJECT, "connects and logs in"),
         Err(error) => Finding::bad(
             SUBJECT,
-            format!(
-                "cannot write to Kafka at {}: {error}. Remedy: {USE_LIBRDKAFKA}",
-                kafka.brokers
-            ),
+            diagnosis!("cannot write to Kafka at {}: {error}", kafka.brokers).with_remedy(USE_LIBRDKAFKA),
         ),
     }
 }

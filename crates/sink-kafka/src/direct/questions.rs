@@ -10,6 +10,7 @@ use futures_util::stream::FuturesUnordered;
 use kafka_protocol::messages::{ApiVersionsRequest, DescribeTransactionsRequest};
 use kafka_protocol::protocol::StrBytes;
 use tailpost_config::KafkaConfig;
+use tailpost_core::report::diagnosis;
 use tailpost_core::report::finding::Finding;
 use tokio::time::timeout;
 
@@ -36,9 +37,14 @@ pub(crate) async fn half_commit_warning(kafka: &KafkaConfig) -> Option<Finding> 
         }
         false
     };
-    let text = "a broker runs Kafka 4.3 or 4.4, which can commit half of a transaction while a partition has no leader \
-                (KAFKA-20734), so events can be lost or duplicated. Remedy: use Kafka 4.2, or a release whose notes name \
-                the fix. Until then, remove `exactly_once`, or run `tailpost verify` after each broker outage";
+    let text = diagnosis!(
+        "a broker runs Kafka 4.3 or 4.4, which can commit half of a transaction while a partition has no leader \
+         (KAFKA-20734), so events can be lost or duplicated"
+    )
+    .with_remedy(
+        "use Kafka 4.2, or a release whose notes name the fix. Until then, remove `exactly_once`, or run `tailpost \
+         verify` after each broker outage",
+    );
     (timeout(QUESTION_TIMEOUT, search).await == Ok(true)).then(|| Finding::warning("exactly_once", text))
 }
 

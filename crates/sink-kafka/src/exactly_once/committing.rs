@@ -148,7 +148,7 @@ impl KafkaTransactionState {
         let record = PositionRecord::new(&checkpoint_owner.build_document(position)).map_err(|error| {
             KafkaSinkError::Transaction {
                 action: ACTION,
-                reason: error.to_string(),
+                reason: error.to_string().into(),
             }
         })?;
         let record = Record {
@@ -220,7 +220,7 @@ impl KafkaTransactionState {
                 )),
             },
             (Err(panic), _) => Err(KafkaSinkError::Fatal {
-                reason: panic.to_string(),
+                reason: panic.to_string().into(),
             }),
         }
     }

@@ -64,7 +64,7 @@ impl KafkaSink {
         let _ = self.reports.await_while_handling_reports(connected).await;
         let warning = half_commit_warning(&self.settings.config);
         let warning = self.reports.await_while_handling_reports(Box::pin(warning)).await;
-        let text = warning.as_ref().map(|warning| warning.diagnosis.to_string());
+        let text = warning.as_ref().map(|warning| warning.diagnosis.clone());
         if self.settings.status.set_sink_warning(text) {
             warning.iter().for_each(Finding::log);
         }
@@ -94,7 +94,7 @@ impl KafkaSink {
                     return Ok(());
                 }
                 Ok(Err(error)) => error,
-                Err(panic) => tailpost_clients::kafka::metadata::unavailable_error(panic.to_string()).into(),
+                Err(panic) => tailpost_clients::kafka::metadata::unavailable_error(panic.to_string().into()).into(),
             };
             if let Some(refusal) = context.producer_failure() {
                 return Err(refusal);

@@ -10,6 +10,7 @@ use std::ffi::CStr;
 use tailpost_clients::kafka::connection::client_config;
 use tailpost_clients::kafka::native::tuning::needs_brokers_at_creation;
 use tailpost_config as config;
+use tailpost_core::report::diagnosis;
 use tailpost_core::report::finding::Finding;
 
 use crate::client::configured_client_property;
@@ -32,11 +33,11 @@ pub fn in_flight_limit_warning(kafka: &config::KafkaConfig) -> Option<Finding> {
     if kafka.producer == config::pipeline::KafkaProducer::Direct {
         return None;
     }
-    let text = format!(
-        "`{}` limits each broker to at most five partitions in each round trip, which is slow with many partitions. \
-         Remedy: remove that property; the order of a key does not need it",
+    let text = diagnosis!(
+        "`{}` limits each broker to at most five partitions in each round trip, which is slow with many partitions",
         property_limiting_in_flight(kafka)?
-    );
+    )
+    .with_remedy("remove that property; the order of a key does not need it");
     Some(Finding::warning(format!("client_conf of sink {}", kafka.id), text))
 }
 

@@ -30,7 +30,7 @@ pub(super) fn call_and_begin_next(
         |timeout| try_call(call, producer, timeout),
         |error, waited| {
             is_shown |= waited >= SLOW_CALL_THRESHOLD
-                && context.show_slow_call(call.still_waiting_text(transactional_id, error.code))
+                && context.show_slow_call(call.still_waiting_text(transactional_id, error.code).into())
         },
     )?;
     if is_shown {
@@ -56,7 +56,7 @@ fn try_call(call: TransactionCall, producer: &Producer, timeout: Duration) -> Re
         return Err(TransactionError {
             kind: TransactionErrorKind::Abortable,
             code: RDKafkaErrorCode::Inconsistent,
-            reason: "Kafka did not report the offset of a record".to_owned(),
+            reason: "Kafka did not report the offset of a record".into(),
         });
     }
     transaction::commit_transaction(&**producer, timeout)

@@ -9,6 +9,7 @@ use tailpost_clients::kafka::native::creation::{TopicCreationError, TopicCreatio
 use tailpost_clients::kafka::native::describe::check_partition_leaders_ready;
 use tailpost_config as config;
 use tailpost_core::delivery::{DeliveryError, DeliveryErrorKind, RecordFault};
+use tailpost_core::report::diagnosis;
 
 /// How long to wait for a topic's partitions: `PROGRESS_TIMEOUT` after the last sign that they are being opened, and `OPENING_TIMEOUT` in
 /// total.
@@ -44,11 +45,11 @@ pub(crate) fn create_event_topic(
 
 pub(crate) fn topic_creation_error(name: &str, error: &TopicCreationError) -> DeliveryError {
     use RDKafkaErrorCode as Code;
-    let text = format!("cannot create topic `{name}`: {error}");
+    let text = diagnosis!("cannot create topic `{name}`: {error}");
     match error.code {
         Code::TopicAuthorizationFailed | Code::ClusterAuthorizationFailed => DeliveryError::new(
             DeliveryErrorKind::Refused,
-            format!("{text}. Remedy: allow the user to create it, or create it by hand"),
+            diagnosis!("{text}").with_remedy("allow the user to create it, or create it by hand"),
         ),
         Code::InvalidTopic => DeliveryError::new(
             DeliveryErrorKind::Record(RecordFault::UnknownTopic),
@@ -57,7 +58,7 @@ pub(crate) fn topic_creation_error(name: &str, error: &TopicCreationError) -> De
             ),
         ),
         code if error.is_policy_or_config_error() || code == Code::InvalidReplicationFactor => {
-            unavailable_error(format!("{text}. Remedy: change create_topics, or create it by hand"))
+            unavailable_error(diagnosis!("{text}").with_remedy("change create_topics, or create it by hand"))
         }
         _ => unavailable_error(text),
     }

@@ -1,6 +1,7 @@
 //! The size limit of the dead letters' topic, which must take the events that are too large for their own topic.
 
 use tailpost_clients::kafka::settings::KafkaSettings;
+use tailpost_core::report::{Diagnosis, diagnosis};
 
 /// The wanted `max.message.bytes`. Several managed services allow no more.
 const WANTED_LIMIT: u64 = 8 << 20;
@@ -26,7 +27,7 @@ pub(crate) struct LargeEventLimits {
 
 impl LargeEventLimits {
     /// `None` if an event that is just too large fits into a dead letter.
-    pub(crate) fn describe_halt(self) -> Option<String> {
+    pub(crate) fn describe_halt(self) -> Option<Diagnosis> {
         let needed = self.events.saturating_add(HEADER_ROOM);
         let (limit, remedy) = if self.request < needed {
             (self.request, "keep the dead letters outside Kafka".to_owned())
@@ -41,10 +42,15 @@ impl LargeEventLimits {
         } else {
             return None;
         };
-        Some(format!(
-            "a dead letter may have only {limit} bytes, so an event that is too large for its own topic halts the \
-             pipeline. Remedy: {remedy}, or set `dead_letter.config.oversized: stub` to store it without its value"
-        ))
+        Some(
+            diagnosis!(
+                "a dead letter may have only {limit} bytes, so an event that is too large for its own topic halts the \
+                 pipeline"
+            )
+            .with_remedy(format!(
+                "{remedy}, or set `dead_letter.config.oversized: stub` to store it without its value"
+            )),
+        )
     }
 }
 
@@ -73,7 +79,7 @@ mod tests {
             .describe_halt();
             assert_eq!(text.is_some(), remedy.is_some(), "{text:?}");
             assert!(
-                text.unwrap_or_default().contains(remedy.unwrap_or_default()),
+                text.unwrap_or_default().line().contains(remedy.unwrap_or_default()),
                 "{remedy:?}"
             );
         }

@@ -21,6 +21,7 @@ use tailpost_clients::kafka::settings::KafkaSettings;
 use tailpost_clients::kafka::wait_reason::KafkaLookupError;
 use tailpost_config as config;
 use tailpost_core::delivery::{DeliveryError, DeliveryErrorKind, RecordFault};
+use tailpost_core::report::diagnosis;
 
 use super::creation::{create_event_topic, topic_creation_error, wait_for_partitions_online};
 use super::dead_letters::limit_for_new_dead_letter_topic;
@@ -177,7 +178,11 @@ impl TopicLookup {
             Some(Code::OperationTimedOut | Code::BrokerTransportFailure | Code::AllBrokersDown) => {
                 KafkaLookupError::no_answer(bootstrap.brokers())
             }
-            _ => unavailable_error(format!("cannot read the metadata of topic `{}`: {error}", self.needed)).into(),
+            _ => unavailable_error(diagnosis!(
+                "cannot read the metadata of topic `{}`: {error}",
+                self.needed
+            ))
+            .into(),
         })?;
         // An answer without brokers may lack topics too. Do not trust it, because a missing topic can get the record
         // rejected.
@@ -256,9 +261,10 @@ impl TopicLookup {
         let stays_missing =
             matches!(code, Code::UnknownTopicOrPartition | Code::UnknownTopic) && self.kafka.create_topics.is_none();
         match code {
-            Code::TopicAuthorizationFailed => DeliveryError::refused(format!(
-                "the Kafka user may not describe topic `{name}`. Remedy: allow the user to describe and write to it"
-            )),
+            Code::TopicAuthorizationFailed => DeliveryError::refused(
+                diagnosis!("the Kafka user may not describe topic `{name}`")
+                    .with_remedy("allow the user to describe and write to it"),
+            ),
             Code::InvalidTopic => DeliveryError::new(
                 rejected,
                 format!("the broker does not accept `{name}` as a topic's name"),
@@ -271,10 +277,11 @@ impl TopicLookup {
                 };
                 DeliveryError::new(
                     kind,
-                    format!(
-                        "topic `{name}` does not exist and the broker does not create it ({code}), expected an existing \
-                     topic. Remedy: create it, or set create_topics"
-                    ),
+                    diagnosis!(
+                        "topic `{name}` does not exist and the broker does not create it ({code}), expected an \
+                         existing topic"
+                    )
+                    .with_remedy("create it, or set create_topics"),
                 )
             }
         }
@@ -290,7 +297,7 @@ fn settings_or_empty_if_hidden(
         | Code::ClusterAuthorizationFailed
         | Code::UnsupportedVersion
         | Code::UnsupportedFeature => Ok(KafkaSettings::default()),
-        _ => Err(unavailable_error(format!(
+        _ => Err(unavailable_error(diagnosis!(
             "cannot read max.message.bytes of topic `{topic}`: {code}"
         ))),
     })

@@ -24,6 +24,7 @@ use tailpost_clients::kafka::wait_reason::KafkaLookupError;
 use tailpost_config as config;
 use tailpost_core::delivery::DeliveryError;
 use tailpost_core::record::Record;
+use tailpost_core::report::diagnosis;
 use timestamps::now_ms;
 use tokio::task::JoinHandle;
 
@@ -197,7 +198,7 @@ impl TopicCatalog {
         let Some(needed) = self.needed.take() else {
             return Ok(());
         };
-        match ended.map_err(|panic| unavailable_error(panic.to_string()))? {
+        match ended.map_err(|panic| unavailable_error(panic.to_string().into()))? {
             Ok(results) => {
                 producer.context().set_wait_reason(None);
                 if let Some(broker) = results.broker {
@@ -281,7 +282,7 @@ impl TopicCatalog {
             && answer.as_ref().map_or(0, |new| new.shape.partitions) < limits.shape.partitions
         {
             // Records for the lost partitions may be in flight, and no later record may overtake them.
-            return Err(unavailable_error(format!(
+            return Err(unavailable_error(diagnosis!(
                 "topic `{name}` was deleted, or created again with fewer partitions; the records in flight are sent again"
             )));
         }

@@ -2,6 +2,7 @@
 
 use tailpost_clients::kafka::metadata::TopicPartitions;
 use tailpost_clients::kafka::settings::KafkaSettings;
+use tailpost_core::report::diagnosis;
 use tailpost_core::report::finding::Finding;
 
 const DAY_MS: u64 = 24 * 60 * 60 * 1000;
@@ -13,27 +14,27 @@ pub(crate) fn check_risky_topic_settings(name: &str, shape: TopicPartitions, set
     let risks = [
         (
             limit("segment.bytes").is_some_and(|segment| Some(segment) < limit("max.message.bytes")),
-            "segment.bytes lowers the limit of max.message.bytes. Remedy: raise segment.bytes",
+            diagnosis!("segment.bytes lowers the limit of max.message.bytes").with_remedy("raise segment.bytes"),
         ),
         (
             forgets_soon && settings.has_cleanup_policy("delete") == Some(true),
-            "records are deleted by size or within a day, read or not. Remedy: keep retention.bytes and retention.ms \
-             above any backlog of a consumer",
+            diagnosis!("records are deleted by size or within a day, read or not")
+                .with_remedy("keep retention.bytes and retention.ms above any backlog of a consumer"),
         ),
         (
             settings.text_value("unclean.leader.election.enable") == Some("true"),
-            "a replica that lacks acknowledged records may become the leader. Remedy: set \
-             unclean.leader.election.enable=false",
+            diagnosis!("a replica that lacks acknowledged records may become the leader")
+                .with_remedy("set unclean.leader.election.enable=false"),
         ),
         (
             shape.is_replicated && settings.numeric_value("min.insync.replicas") == Some(1),
-            "one replica may acknowledge a record alone, and lose it. Remedy: set min.insync.replicas=2, with three \
-             replicas",
+            diagnosis!("one replica may acknowledge a record alone, and lose it")
+                .with_remedy("set min.insync.replicas=2, with three replicas"),
         ),
         (
             settings.has_cleanup_policy("compact") == Some(true),
-            "compaction deletes all but the last event of each key, read or not. Remedy: set cleanup.policy=delete, \
-             unless each event has the whole state",
+            diagnosis!("compaction deletes all but the last event of each key, read or not")
+                .with_remedy("set cleanup.policy=delete, unless each event has the whole state"),
         ),
     ];
     let present = risks.into_iter().filter(|(applies, _)| *applies);

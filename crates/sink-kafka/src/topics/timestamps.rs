@@ -9,6 +9,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use bytes::Bytes;
 use tailpost_clients::kafka::settings::KafkaSettings;
 use tailpost_core::record::{Header, Record};
+use tailpost_core::report::{diagnosis, log_failure};
 
 /// Holds the original timestamp, in milliseconds since 1970.
 const HEADER: &str = "tailpost-timestamp";
@@ -71,22 +72,26 @@ impl TimestampRange {
             (
                 &mut self.warned_of_old,
                 "the timestamp is older than half of the topic's retention.ms or message.timestamp.before.max.ms, so \
-                 Kafka would soon delete or refuse the record",
+                 Kafka would soon delete or refuse the record"
+                    .into(),
             )
         } else if age_ms < -self.max_ahead_ms {
             (
                 &mut self.warned_of_future,
-                "the timestamp is further in the future than the topic's message.timestamp.after.max.ms allows. \
-                 Remedy: check the clocks, and note that a time without a zone is read as UTC",
+                diagnosis!(
+                    "the timestamp is further in the future than the topic's message.timestamp.after.max.ms allows"
+                )
+                .with_remedy("check the clocks, and note that a time without a zone is read as UTC"),
             )
         } else {
             return;
         };
         if !std::mem::replace(warned, true) {
-            tracing::warn!(
+            log_failure!(
+                warn,
+                reason = reason,
                 topic = &*record.topic,
                 field,
-                reason,
                 "a record's timestamp was replaced by the time of sending; the header `{HEADER}` has the original"
             );
         }

@@ -8,6 +8,7 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use tailpost_core::record::Header;
 use tailpost_core::report::error_text::one_line_excerpt;
+use tailpost_core::report::{Diagnosis, diagnosis};
 use tailpost_sink::standard_headers::{is_trace_header, with_joined_trace_lists};
 
 use crate::message::header_text;
@@ -112,17 +113,20 @@ impl MessageAttributes {
 }
 
 /// The warning of the log and of `tailpost check`.
-pub(super) fn describe_moved_headers<'a>(names: impl Iterator<Item = &'a Arc<str>>) -> String {
+pub(super) fn describe_moved_headers<'a>(names: impl Iterator<Item = &'a Arc<str>>) -> Diagnosis {
     let names = Vec::from_iter(
         names
             .take(20)
             .map(|name| format!("`{}`", one_line_excerpt(name.as_bytes()))),
     );
-    format!(
+    diagnosis!(
         "AWS allows {MAX_ATTRIBUTES} attributes with simple names, so these headers move into the attribute \
-         `{FURTHER_HEADERS}`, where no subscription filter sees them: {}. Remedy: if a consumer needs one as an attribute, \
-         send fewer headers, for example with `header_names` of the outbox processor",
+         `{FURTHER_HEADERS}`, where no subscription filter sees them: {}",
         names.join(", ")
+    )
+    .with_remedy(
+        "if a consumer needs one as an attribute, send fewer headers, for example with `header_names` of the outbox \
+         processor",
     )
 }
 

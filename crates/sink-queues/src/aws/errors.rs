@@ -2,12 +2,12 @@
 //!
 //! Only a listed error about one message rejects that message. An error that the table lacks is waited for.
 
+use crate::awaited_topics::not_subscribed_yet;
 use tailpost_clients::aws::AwsFailure;
 use tailpost_core::delivery::RecordFault;
+use tailpost_core::report::diagnosis;
 use tailpost_core::report::error_text::one_line_excerpt;
 use tailpost_sink::engine::{AttemptFailure, DeliveryVerdict};
-
-use crate::awaited_topics::not_subscribed_yet;
 
 /// Why a request failed as a whole.
 #[derive(Debug)]
@@ -46,7 +46,9 @@ impl CallError {
     pub(super) fn to_delivery_verdict(&self, subject: &str) -> DeliveryVerdict {
         match self {
             Self::Transport(AwsFailure::Unsent(error)) => error.clone().into(),
-            Self::Transport(AwsFailure::Cut(why)) => DeliveryVerdict::retry_later(AttemptFailure::Cut, why.clone()),
+            Self::Transport(AwsFailure::Cut(why)) => {
+                DeliveryVerdict::retry_later(AttemptFailure::Cut, why.clone().into())
+            }
             Self::NotSubscribedYet => not_subscribed_yet(subject),
             Self::Service(error) => error.to_delivery_verdict(subject),
         }
@@ -154,11 +156,12 @@ impl AwsError {
         let quoted = sentence
             .map(|sentence| format!(" (`{}`)", one_line_excerpt(sentence.as_bytes())))
             .unwrap_or_default();
-        let why = format!(
-            "{subject} answers {}{quoted}{}",
-            one_line_excerpt(self.code.as_bytes()),
-            cause.advice()
-        );
+        let (ending, remedy) = cause.advice();
+        let why = diagnosis!(
+            "{subject} answers {}{quoted}{ending}",
+            one_line_excerpt(self.code.as_bytes())
+        )
+        .with_remedies(remedy);
         let verdict = match cause {
             AwsErrorCause::TooLarge => DeliveryVerdict::refused(RecordFault::TooLarge, why),
             AwsErrorCause::BadMessage => DeliveryVerdict::refused(RecordFault::Refused, why),
@@ -176,22 +179,34 @@ impl AwsError {
 }
 
 impl AwsErrorCause {
-    /// The end of the message.
-    fn advice(self) -> &'static str {
+    /// The end of the cause, and the remedy.
+    fn advice(self) -> (&'static str, Option<&'static str>) {
         match self {
-            Self::TooLarge => ", expected a smaller message. Remedy: raise its maximum message size",
-            Self::BadMessage => ": the service refuses this message",
-            Self::Missing => {
-                ", expected that it exists. Remedy: create it, or correct `region` and `account` of the sink. SQS \
-                 gives the same answer without the permission `sqs:GetQueueUrl`: allow that action, or set `account`"
-            }
-            Self::NoPermission => ". Remedy: allow `sqs:SendMessage` and `sqs:GetQueueUrl`, or `sns:Publish`",
-            Self::NoKeyPermission => ". Remedy: allow `kms:GenerateDataKey` and `kms:Decrypt` on its encryption key",
-            Self::BadCredentials => ". Remedy: correct the access key, or `profile` of the sink",
-            Self::Expired => ". Remedy: renew the credentials, and check this machine's clock",
-            Self::Throttled => ": the service limits the rate; tailpost waits",
-            Self::UnusableKey => ". Remedy: check its encryption key in KMS",
-            Self::Unknown => "; tailpost tries again. Remedy: if this lasts, check `endpoint`, `region` and `account`",
+            Self::TooLarge => (", expected a smaller message", Some("raise its maximum message size")),
+            Self::BadMessage => (": the service refuses this message", None),
+            Self::Missing => (
+                ", expected that it exists",
+                Some(
+                    "create it, or correct `region` and `account` of the sink. SQS gives the same answer without the \
+                     permission `sqs:GetQueueUrl`: allow that action, or set `account`",
+                ),
+            ),
+            Self::NoPermission => (
+                "",
+                Some("allow `sqs:SendMessage` and `sqs:GetQueueUrl`, or `sns:Publish`"),
+            ),
+            Self::NoKeyPermission => (
+                "",
+                Some("allow `kms:GenerateDataKey` and `kms:Decrypt` on its encryption key"),
+            ),
+            Self::BadCredentials => ("", Some("correct the access key, or `profile` of the sink")),
+            Self::Expired => ("", Some("renew the credentials, and check this machine's clock")),
+            Self::Throttled => (": the service limits the rate; tailpost waits", None),
+            Self::UnusableKey => ("", Some("check its encryption key in KMS")),
+            Self::Unknown => (
+                "; tailpost tries again",
+                Some("if this lasts, check `endpoint`, `region` and `account`"),
+            ),
         }
     }
 }

@@ -19,6 +19,7 @@ use tailpost_clients::aws::AwsClient;
 use tailpost_config::{AwsConfig, AwsService};
 use tailpost_core::delivery::{DeliveryError, RecordFault};
 use tailpost_core::record::Record;
+use tailpost_core::report::{diagnosis, log_failure};
 use tailpost_sink::engine::{AttemptFailure, AttemptVerdicts, DeliveryJob, DeliveryVerdict, TargetClient};
 
 use super::awaited_topics::AwaitedTopics;
@@ -118,7 +119,7 @@ impl AwsSender {
             moved.filter(|name| reported.len() < MAX_REPORTED_HEADERS && reported.insert(Arc::clone(name))),
         );
         if !new.is_empty() {
-            tracing::warn!("{}", describe_moved_headers(new.into_iter()));
+            log_failure!(warn, describe_moved_headers(new.into_iter()));
         }
     }
 
@@ -133,7 +134,7 @@ impl AwsSender {
     /// Refuses a name or a size that the service would refuse. A record that is too large is alone in its batch.
     fn refuse_bad_target_name_or_size(&self, topic: &str, entries: &[AwsEntry<'_>]) -> Option<DeliveryVerdict> {
         if !AwsConfig::is_valid_queue_or_topic_name(topic) {
-            let why = format!(
+            let why = diagnosis!(
                 "the name of the event's queue or topic is not valid in AWS: expected {}",
                 AwsConfig::NAME
             );
@@ -144,7 +145,7 @@ impl AwsSender {
             self.config.max_message_bytes,
         );
         (bytes > limit).then(|| {
-            let why = format!(
+            let why = diagnosis!(
                 "the message has {bytes} bytes with its attributes, expected at most {limit} (`max_message_bytes`)"
             );
             DeliveryVerdict::refused(RecordFault::TooLarge, why)
@@ -221,10 +222,8 @@ impl BatchAnswer {
             None if self.accepted.contains(&id) => DeliveryVerdict::Accepted,
             None => DeliveryVerdict::retry_later(
                 AttemptFailure::Busy,
-                format!(
-                    "{subject} does not answer for a message of the batch, expected a result. Remedy: check \
-                     `endpoint` of the sink"
-                ),
+                diagnosis!("{subject} does not answer for a message of the batch, expected a result")
+                    .with_remedy("check `endpoint` of the sink"),
             ),
         }
     }

@@ -6,6 +6,7 @@ use tailpost_clients::aws::AwsClient;
 use tailpost_config::{AwsConfig, AwsService, Pipeline};
 use tailpost_core::delivery::DeliveryError;
 use tailpost_core::record::Record;
+use tailpost_core::report::diagnosis;
 use tailpost_core::report::finding::Finding;
 
 use super::attributes::describe_moved_headers;
@@ -26,7 +27,7 @@ pub(crate) async fn check_aws_sink(
         .union(topics)
         .filter(|name| !AwsConfig::is_valid_queue_or_topic_name(name))
     {
-        let text = format!("is not valid in AWS. Remedy: give the processor {}", AwsConfig::NAME);
+        let text = diagnosis!("is not valid in AWS").with_remedy(format!("give the processor {}", AwsConfig::NAME));
         findings.push(Finding::bad(sender.describe_destination(name).replace('`', ""), text));
     }
     if topics.is_empty() {
@@ -49,8 +50,8 @@ pub(crate) async fn check_aws_sink(
         let metadata = subject.replace('`', "");
         let found = destination_has_receiver(&client, config, topic).await;
         if let Ok(false) = found {
-            let text =
-                "has no confirmed subscription, so it acknowledges and drops each message. Remedy: subscribe first";
+            let text = diagnosis!("has no confirmed subscription, so it acknowledges and drops each message")
+                .with_remedy("subscribe first");
             findings.push(Finding::warning(&metadata, text));
         }
         findings.push(match found {
@@ -93,8 +94,8 @@ fn lookup_failure_finding(config: &AwsConfig, metadata: String, subject: &str, e
         Some(AwsErrorCause::Missing) if config.service == AwsService::Sqs && config.account.is_some() => {
             Finding::warning(
                 metadata,
-                "does not exist, or the role lacks `sqs:GetQueueUrl`, which sending does not need. Remedy: make sure that \
-             the queue exists",
+                diagnosis!("does not exist, or the role lacks `sqs:GetQueueUrl`, which sending does not need")
+                    .with_remedy("make sure that the queue exists"),
             )
         }
         _ => Finding::bad(metadata, error.to_delivery_verdict(subject).reason()),

@@ -3,6 +3,7 @@
 use serde::Deserialize;
 use tailpost_clients::nats::ApiError;
 use tailpost_core::delivery::RecordFault;
+use tailpost_core::report::diagnosis;
 use tailpost_sink::engine::{AttemptFailure, DeliveryVerdict};
 
 #[derive(Debug, Deserialize)]
@@ -53,21 +54,17 @@ pub(super) fn parse_publish_answer(name: &str, subject: &str, answer: &[u8]) -> 
         }) => return StreamAnswer::Clear(DeliveryVerdict::Repeat),
         Ok(PublishAnswer { seq: 1.., .. }) => return StreamAnswer::Clear(DeliveryVerdict::Accepted),
         Ok(PublishAnswer { duplicate: true, .. }) => {
-            let why = format!(
+            let why = diagnosis!(
                 "{name} remembers the id of a message for subject `{subject}` that it has not stored. Version 2.10 \
-                 does so after a stream was full. Remedy: wait for the stream's `duplicate_window`, or upgrade the \
-                 servers"
-            );
+                 does so after a stream was full"
+            )
+            .with_remedy("wait for the stream's `duplicate_window`, or upgrade the servers");
             return StreamAnswer::Clear(DeliveryVerdict::retry_later(AttemptFailure::Busy, why));
         }
         _ => return StreamAnswer::NoStream,
     };
-    let why = |remedy: &str| {
-        format!(
-            "{name} answers `{}` for subject `{subject}`. Remedy: {remedy}",
-            error.description
-        )
-    };
+    let why =
+        |remedy: &str| diagnosis!("{name} answers `{}` for subject `{subject}`", error.description).with_remedy(remedy);
     let later = |how, remedy| DeliveryVerdict::retry_later(how, why(remedy));
     let too_large = |remedy| DeliveryVerdict::refused(RecordFault::TooLarge, why(remedy));
     StreamAnswer::Clear(match (error.code, error.err_code) {
@@ -125,7 +122,10 @@ mod tests {
             else {
                 panic!("{code}")
             };
-            assert!(how == AttemptFailure::Busy && why.contains("own words"), "{why}");
+            assert!(
+                how == AttemptFailure::Busy && why.line().contains("own words"),
+                "{why:?}"
+            );
         }
     }
 }

@@ -54,7 +54,8 @@ impl TargetClient for CoreNatsClient {
                 .zip(&verdicts)
                 .filter(|(_, verdict)| **verdict == DeliveryVerdict::Accepted);
             let is_explained = sent.filter(|(record, _)| is_named(record)).count() == same.len();
-            let why = parse_permission_error(&self.name, error).map_or_else(|| error.clone(), |error| error.text);
+            let why =
+                parse_permission_error(&self.name, error).map_or_else(|| error.clone().into(), |error| error.text);
             for (record, verdict) in job.records().zip(&mut verdicts) {
                 if *verdict == DeliveryVerdict::Accepted && (!is_explained || is_named(record)) {
                     *verdict = DeliveryVerdict::forbidden(why.clone());

@@ -12,6 +12,7 @@ use tailpost_clients::nats::{NatsConnection, encode_headers};
 use tailpost_config::NatsConfig;
 use tailpost_core::delivery::{DeliveryError, DeliveryErrorKind, RecordFault};
 use tailpost_core::record::Record;
+use tailpost_core::report::diagnosis;
 use tailpost_sink::engine::{AttemptFailure, AttemptVerdicts, DeliveryJob, DeliveryVerdict, TargetClient};
 use tokio::time::{Instant, timeout_at};
 
@@ -272,11 +273,15 @@ impl JetstreamClient {
         let limit = self.attempt_timeout;
         let remedy = match lookups.get(subject) {
             Some(Ok(false)) => {
-                return DeliveryVerdict::retry_later(AttemptFailure::Missing, no_stream_error_text(name, subject));
+                return DeliveryVerdict::retry_later(
+                    AttemptFailure::Missing,
+                    no_stream_error_text(name, subject).into(),
+                );
             }
             _ if is_silent => {
-                let why =
-                    format!("{name} did not answer within {limit:?} (`retry.attempt_timeout`) for subject `{subject}`");
+                let why = diagnosis!(
+                    "{name} did not answer within {limit:?} (`retry.attempt_timeout`) for subject `{subject}`"
+                );
                 return DeliveryVerdict::retry_later(AttemptFailure::TimedOut, why);
             }
             Some(Err(error)) if error.kind == DeliveryErrorKind::Refused => {
@@ -287,7 +292,7 @@ impl JetstreamClient {
         };
         DeliveryVerdict::retry_later(
             AttemptFailure::Busy,
-            format!("no stream on {name} answers for subject `{subject}`. Remedy: {remedy}"),
+            diagnosis!("no stream on {name} answers for subject `{subject}`").with_remedy(remedy),
         )
     }
 
@@ -307,10 +312,8 @@ impl JetstreamClient {
                 + encode_headers(&build_headers(&self.config, record)).len()
                 + payload.len();
             if let Some(limit) = limits[stream].filter(|limit| bytes >= *limit) {
-                let why = format!(
-                    "the message needs {bytes} bytes, and all of stream `{stream}` has {limit}. Remedy: raise \
-                     `max_bytes` of the stream"
-                );
+                let why = diagnosis!("the message needs {bytes} bytes, and all of stream `{stream}` has {limit}")
+                    .with_remedy("raise `max_bytes` of the stream");
                 *answer = Some(StreamAnswer::Clear(DeliveryVerdict::refused(
                     RecordFault::TooLarge,
                     why,

@@ -16,6 +16,7 @@ pub(crate) use preflight::check_nats_sink;
 use tailpost_config::NatsConfig;
 use tailpost_core::delivery::RecordFault;
 use tailpost_core::record::Record;
+use tailpost_core::report::{Diagnosis, diagnosis};
 use tailpost_sink::engine::DeliveryVerdict;
 use tailpost_sink::standard_headers::{CloudEventsBinding, headers_for_binding};
 
@@ -51,19 +52,17 @@ pub fn build_headers(config: &NatsConfig, record: &Record) -> HeaderMap {
 }
 
 fn too_large_verdict(name: &str, record: &Record, limit: usize) -> DeliveryVerdict {
-    let why = format!(
-        "the message has about {} bytes with its headers, expected at most {limit}. Remedy: raise `max_payload` of \
-         {name}",
+    let why = diagnosis!(
+        "the message has about {} bytes with its headers, expected at most {limit}",
         record.byte_len()
-    );
+    )
+    .with_remedy(format!("raise `max_payload` of {name}"));
     DeliveryVerdict::refused(RecordFault::TooLarge, why)
 }
 
-fn no_stream_error_text(name: &str, subject: &str) -> String {
-    format!(
-        "{name} has no stream for subject `{subject}`, expected one. Remedy: create the stream, or add the subject to \
-         a stream"
-    )
+fn no_stream_error_text(name: &str, subject: &str) -> Diagnosis {
+    diagnosis!("{name} has no stream for subject `{subject}`, expected one")
+        .with_remedy("create the stream, or add the subject to a stream")
 }
 
 /// Refuses a subject that a publisher may not use. Subjects that begin with `$` are the server's own API.
@@ -79,7 +78,7 @@ fn refuse_invalid_subject(subject: &str) -> Option<DeliveryVerdict> {
              bytes, without spaces, wildcards or a leading `$`"
         )
     };
-    (!is_sound).then(|| DeliveryVerdict::refused(RecordFault::UnknownTopic, why()))
+    (!is_sound).then(|| DeliveryVerdict::refused(RecordFault::UnknownTopic, why().into()))
 }
 
 #[cfg(test)]

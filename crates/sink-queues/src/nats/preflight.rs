@@ -7,6 +7,7 @@ use async_nats::ServerInfo;
 use tailpost_clients::nats::{NatsConnection, StreamSettings};
 use tailpost_config::{NatsConfig, Pipeline};
 use tailpost_core::delivery::DeliveryError;
+use tailpost_core::report::diagnosis;
 use tailpost_core::report::finding::Finding;
 
 use super::no_stream_error_text;
@@ -29,14 +30,15 @@ pub(crate) async fn check_nats_sink(
     );
     let mut findings = vec![Finding::good(&name, text)];
     if !config.jetstream {
-        let text = "`jetstream: false`: a message is lost if no subscriber is connected. Remedy: use a stream";
+        let text = diagnosis!("`jetstream: false`: a message is lost if no subscriber is connected")
+            .with_remedy("use a stream");
         findings.push(Finding::warning(name, text));
         return Ok(findings);
     }
     if !server.jetstream && server.cluster.is_none() {
         findings.push(Finding::bad(
             name,
-            "JetStream is off. Remedy: start the server with `-js`, or set `jetstream: false`",
+            diagnosis!("JetStream is off").with_remedy("start the server with `-js`, or set `jetstream: false`"),
         ));
         return Ok(findings);
     }
@@ -51,7 +53,8 @@ pub(crate) async fn check_nats_sink(
             {
                 Ok(Some(stream)) if config.stream.as_ref().is_some_and(|expected| *expected != stream) => Finding::bad(
                     metadata,
-                    format!("belongs to stream `{stream}`. Remedy: correct `stream` of the sink, or the subject"),
+                    diagnosis!("belongs to stream `{stream}`")
+                        .with_remedy("correct `stream` of the sink, or the subject"),
                 ),
                 Ok(Some(stream)) => {
                     let text = format!("belongs to stream `{stream}`");
@@ -59,7 +62,7 @@ pub(crate) async fn check_nats_sink(
                     Finding::good(metadata, text)
                 }
                 Ok(None) => Finding::bad(metadata, no_stream_error_text(&name, subject)),
-                Err(error) => Finding::warning(metadata, format!("cannot ask for its stream: {error}")),
+                Err(error) => Finding::warning(metadata, diagnosis!("cannot ask for its stream: {error}")),
             },
         );
     }
@@ -77,7 +80,7 @@ pub(crate) async fn check_nats_sink(
                 ),
                 Err(error) => findings.push(Finding::warning(
                     format!("subject {pattern}"),
-                    format!("cannot ask for its streams: {error}"),
+                    diagnosis!("cannot ask for its streams: {error}"),
                 )),
             }
         }
@@ -92,8 +95,14 @@ pub(crate) async fn check_nats_sink(
                 findings.extend(check_stream_settings(&metadata, &settings));
                 findings.push(check_ordered_batch_support(&metadata, config, &server, &settings));
             }
-            Ok(None) => findings.push(Finding::bad(metadata, "does not exist. Remedy: create the stream")),
-            Err(error) => findings.push(Finding::warning(metadata, format!("cannot read its settings: {error}"))),
+            Ok(None) => findings.push(Finding::bad(
+                metadata,
+                diagnosis!("does not exist").with_remedy("create the stream"),
+            )),
+            Err(error) => findings.push(Finding::warning(
+                metadata,
+                diagnosis!("cannot read its settings: {error}"),
+            )),
         }
     }
     Ok(findings)
@@ -108,8 +117,11 @@ fn check_ordered_batch_support(
     match choose_ordered_batch_method(config, server, stream) {
         Ok(_) if is_too_old_for_ordered_batches(server) => Finding::warning(
             metadata,
-            "`runs_on_old_server`: a mirror of this stream can stop for good, and an event can overtake one that the \
-             account's storage limit refuses. Remedy: upgrade to NATS 2.12.4 or later",
+            diagnosis!(
+                "`runs_on_old_server`: a mirror of this stream can stop for good, and an event can overtake one that \
+                 the account's storage limit refuses"
+            )
+            .with_remedy("upgrade to NATS 2.12.4 or later"),
         ),
         Ok(_) => Finding::good(metadata, "a busy key is sent in runs"),
         Err(why) => Finding::good(metadata, format!("one event per round trip and key: {why}")),
@@ -130,38 +142,45 @@ fn check_stream_settings(metadata: &str, stream: &StreamSettings) -> Vec<Finding
     if stream.no_ack {
         return vec![Finding::bad(
             metadata,
-            "acknowledges nothing. Remedy: switch its `no_ack` off",
+            diagnosis!("acknowledges nothing").with_remedy("switch its `no_ack` off"),
         )];
     }
     if stream.sealed {
-        return vec![Finding::bad(metadata, "is sealed. Remedy: replace it by a new stream")];
+        return vec![Finding::bad(
+            metadata,
+            diagnosis!("is sealed").with_remedy("replace it by a new stream"),
+        )];
     }
     let age = Duration::from_nanos(stream.max_age);
     let window = Duration::from_nanos(stream.duplicate_window);
-    let expiry =
-        format!("deletes a message after {age:?}, read or not. Remedy: keep `max_age` above any outage of a consumer");
+    let expiry = diagnosis!("deletes a message after {age:?}, read or not")
+        .with_remedy("keep `max_age` above any outage of a consumer");
     let risks = [
         (
             stream.storage == "memory",
-            "is kept in memory only, so a restart of its servers loses it. Remedy: use file storage",
+            diagnosis!("is kept in memory only, so a restart of its servers loses it").with_remedy("use file storage"),
         ),
         (
             stream.retention == "interest",
-            "has `retention: interest`, so it acknowledges and drops a message whose subject has no consumer. Remedy: \
-             create durable consumers for all subjects first, or use `retention: limits`",
+            diagnosis!(
+                "has `retention: interest`, so it acknowledges and drops a message whose subject has no consumer"
+            )
+            .with_remedy("create durable consumers for all subjects first, or use `retention: limits`"),
         ),
         (
             stream.discard == "old" && (stream.max_msgs > 0 || stream.max_bytes > 0),
-            "deletes its oldest messages at its limit, read or not. Remedy: set `discard: new`, so that tailpost waits",
+            diagnosis!("deletes its oldest messages at its limit, read or not")
+                .with_remedy("set `discard: new`, so that tailpost waits"),
         ),
         (
             stream.max_msgs_per_subject > 0 && !stream.discard_new_per_subject,
-            "deletes a subject's oldest messages at `max_msgs_per_subject`. Remedy: set `discard_new_per_subject`",
+            diagnosis!("deletes a subject's oldest messages at `max_msgs_per_subject`")
+                .with_remedy("set `discard_new_per_subject`"),
         ),
-        (stream.max_age > 0, &expiry),
+        (stream.max_age > 0, expiry),
         (
             stream.persist_mode == "async",
-            "acknowledges a message before it is written. Remedy: remove `persist_mode: async`",
+            diagnosis!("acknowledges a message before it is written").with_remedy("remove `persist_mode: async`"),
         ),
     ];
     let summary = format!(

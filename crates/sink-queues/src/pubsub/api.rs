@@ -13,6 +13,7 @@ use tailpost_clients::http::{HttpClientError, RESERVED};
 use tailpost_config::PubsubConfig;
 use tailpost_core::delivery::DeliveryError;
 use tailpost_core::report::error_text::error_chain;
+use tailpost_core::report::{Failure, diagnosis};
 
 use super::errors::{CallError, PubsubError};
 
@@ -39,7 +40,9 @@ impl PubsubApi {
             .filter(|host| !host.is_empty());
         let endpoint = match &emulator {
             Some(host) => Url::parse(&format!("http://{}", host.trim_start_matches("http://"))).map_err(|_| {
-                DeliveryError::refused("PUBSUB_EMULATOR_HOST is not valid. Remedy: set it to HOST:PORT".to_owned())
+                DeliveryError::refused(
+                    diagnosis!("PUBSUB_EMULATOR_HOST is not valid").with_remedy("set it to HOST:PORT"),
+                )
             })?,
             None => config.endpoint.clone(),
         };
@@ -54,7 +57,7 @@ impl PubsubApi {
                 tokens: emulator.is_none().then_some(tokens),
             })
         };
-        build().map_err(|error| DeliveryError::refused(error_chain(&error)))
+        build().map_err(|error| DeliveryError::refused(error.diagnosis()))
     }
 
     pub(super) fn is_emulator(&self) -> bool {
@@ -109,9 +112,10 @@ impl PubsubApi {
             } else {
                 "`endpoint` of the sink"
             };
-            CallError::Unsent(DeliveryError::unavailable(format!(
-                "cannot connect to {endpoint} ({why}), expected a connection. Remedy: check the network, and {setting}"
-            )))
+            CallError::Unsent(DeliveryError::unavailable(
+                diagnosis!("cannot connect to {endpoint} ({why}), expected a connection")
+                    .with_remedy(format!("check the network, and {setting}")),
+            ))
         };
         let answer = request.send().await.map_err(broken)?;
         let retry_after = http_client::parse_retry_after(answer.headers(), SystemTime::now());

@@ -1,12 +1,11 @@
 //! The table of Pub/Sub's answers. Only a listed error about a message rejects it. An error that the table lacks is waited for.
 
+use crate::awaited_topics::not_subscribed_yet;
 use std::time::Duration;
-
 use tailpost_core::delivery::{DeliveryError, RecordFault};
+use tailpost_core::report::diagnosis;
 use tailpost_core::report::error_text::one_line_excerpt;
 use tailpost_sink::engine::{AttemptFailure, DeliveryVerdict};
-
-use crate::awaited_topics::not_subscribed_yet;
 
 #[derive(Debug)]
 pub(super) enum CallError {
@@ -106,7 +105,8 @@ impl PubsubError {
             _ if may_quote_event => code,
             _ => format!("{code} (`{}`)", one_line_excerpt(self.message.as_bytes())),
         };
-        let why = format!("{subject} answers {} {words}{}", self.http_status, cause.advice());
+        let (ending, remedy) = cause.advice();
+        let why = diagnosis!("{subject} answers {} {words}{ending}", self.http_status).with_remedies(remedy);
         let later = |how, why| DeliveryVerdict::Later {
             why,
             said: String::new(),
@@ -128,28 +128,36 @@ impl PubsubError {
 }
 
 impl PubsubErrorCause {
-    /// The end of the message.
-    fn advice(self) -> &'static str {
+    /// The end of the cause, and the remedy.
+    fn advice(self) -> (&'static str, Option<&'static str>) {
         match self {
-            Self::TooLarge => ", expected a smaller message",
-            Self::BadMessage => ": the service refuses this message, for example because of the topic's schema",
-            Self::MissingTopic => {
-                ", expected that it exists. Remedy: create it with a subscription, or correct `project` of the sink"
-            }
-            Self::MissingProject => ". Remedy: correct `project` of the sink",
-            Self::NoPermission => {
-                ". Remedy: make sure that the topic exists, and give the account the role `roles/pubsub.publisher` on it"
-            }
-            Self::BadCredentials => {
-                ". Remedy: correct the credentials or the VM's access scopes, and check this machine's clock"
-            }
-            Self::Throttled => ": the service limits the rate; tailpost waits",
-            Self::UnusableTopic => {
-                ". Remedy: check the topic's encryption key, and that it allows the region of `endpoint`"
-            }
-            Self::Unknown => {
-                "; tailpost tries again. Remedy: if this lasts, check `endpoint` and `project` of the sink"
-            }
+            Self::TooLarge => (", expected a smaller message", None),
+            Self::BadMessage => (
+                ": the service refuses this message, for example because of the topic's schema",
+                None,
+            ),
+            Self::MissingTopic => (
+                ", expected that it exists",
+                Some("create it with a subscription, or correct `project` of the sink"),
+            ),
+            Self::MissingProject => ("", Some("correct `project` of the sink")),
+            Self::NoPermission => (
+                "",
+                Some("make sure that the topic exists, and give the account the role `roles/pubsub.publisher` on it"),
+            ),
+            Self::BadCredentials => (
+                "",
+                Some("correct the credentials or the VM's access scopes, and check this machine's clock"),
+            ),
+            Self::Throttled => (": the service limits the rate; tailpost waits", None),
+            Self::UnusableTopic => (
+                "",
+                Some("check the topic's encryption key, and that it allows the region of `endpoint`"),
+            ),
+            Self::Unknown => (
+                "; tailpost tries again",
+                Some("if this lasts, check `endpoint` and `project` of the sink"),
+            ),
         }
     }
 }

@@ -138,10 +138,11 @@ fn find_broken_limit(message: &PubsubMessage<'_>) -> Option<String> {
 mod tests {
     use bytes::Bytes;
     use tailpost_core::record::Header;
+    use tailpost_core::report::Diagnosis;
 
     use super::*;
 
-    fn request(headers: &[(&str, Option<&[u8]>)]) -> Result<String, String> {
+    fn request(headers: &[(&str, Option<&[u8]>)]) -> Result<String, Diagnosis> {
         let headers = headers.iter().map(|(name, value)| Header {
             name: (*name).into(),
             value: value.map(Bytes::copy_from_slice),
@@ -180,15 +181,15 @@ mod tests {
         let numbers = Vec::from_iter((0..=MAX_ATTRIBUTES).map(|number| number.to_string()));
         assert!(named(&numbers[1..]).is_ok() && named(&["n".repeat(256), "gooé".into()]).is_ok());
         assert!(named(&["googclient_traceparent".into(), "googclient_tracestate".into()]).is_ok());
-        assert!(named(&numbers).unwrap_err().contains("101 headers"));
-        assert!(named(&[]).unwrap_err().contains("neither a value nor a header"));
+        assert!(named(&numbers).unwrap_err().line().contains("101 headers"));
+        assert!(named(&[]).unwrap_err().line().contains("neither a value nor a header"));
         for name in [
             "n".repeat(257),
             "Google-Id".into(),
             "googclient_id".into(),
             String::new(),
         ] {
-            assert!(named(&[name]).unwrap_err().contains("a header's name"));
+            assert!(named(&[name]).unwrap_err().line().contains("a header's name"));
         }
     }
 

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use serde_json::{Value, json};
 use tailpost_config::{OrderingConfig, Pipeline, PubsubConfig};
 use tailpost_core::delivery::DeliveryError;
+use tailpost_core::report::diagnosis;
 use tailpost_core::report::finding::Finding;
 
 use super::api::{PubsubApi, topic_path};
@@ -43,10 +44,7 @@ pub(crate) async fn check_pubsub_sink(
         if !PubsubConfig::is_valid_topic_name(topic) {
             findings.push(Finding::bad(
                 metadata,
-                format!(
-                    "is not valid. Remedy: give the processor a name of {}",
-                    PubsubConfig::NAME
-                ),
+                diagnosis!("is not valid").with_remedy(format!("give the processor a name of {}", PubsubConfig::NAME)),
             ));
         } else if topics.contains(topic) {
             let checked = check_topic(&api, topic, ordering, &metadata).await;
@@ -60,8 +58,8 @@ pub(crate) async fn check_pubsub_sink(
 }
 
 fn warn_of_global_endpoint(endpoint: &str, ordering: &OrderingConfig) -> Option<Finding> {
-    let text = "chooses a region by the publisher's place, and a key's order holds only within one region. Remedy: set `endpoint` \
-                to https://REGION-pubsub.googleapis.com, or set `ordering: none`";
+    let text = diagnosis!("chooses a region by the publisher's place, and a key's order holds only within one region")
+        .with_remedy("set `endpoint` to https://REGION-pubsub.googleapis.com, or set `ordering: none`");
     (endpoint == PubsubConfig::GLOBAL_ENDPOINT && *ordering != OrderingConfig::Unordered)
         .then(|| Finding::warning(format!("Pub/Sub {endpoint}"), text))
 }
@@ -88,7 +86,8 @@ async fn check_topic(
             .call(&topic_path(topic, ":testIamPermissions"), Some(question.into()))
             .await?;
         if answer["permissions"][0] != PUBLISH {
-            let text = "does not exist, or the account may not publish to it. Remedy: give it the role `roles/pubsub.publisher`";
+            let text = diagnosis!("does not exist, or the account may not publish to it")
+                .with_remedy("give it the role `roles/pubsub.publisher`");
             return Ok(Finding::bad(metadata, text));
         }
     }
@@ -114,13 +113,15 @@ impl Readers {
             ),
             Self::Nobody => Finding::warning(
                 metadata,
-                "has no subscription, so it acknowledges each message, and nobody gets it. Remedy: subscribe, and replay the \
-                 events that were sent before. If the topic has a retention, the subscription can seek back instead",
+                diagnosis!("has no subscription, so it acknowledges each message, and nobody gets it").with_remedy(
+                    "subscribe, and replay the events that were sent before. If the topic has a retention, the \
+                     subscription can seek back instead",
+                ),
             ),
             Self::OnlyUnordered => Finding::warning(
                 metadata,
-                "has no subscription with message ordering, so consumers get a key's events in any order. Remedy: \
-                 subscribe with --enable-message-ordering, or set `ordering: none`",
+                diagnosis!("has no subscription with message ordering, so consumers get a key's events in any order")
+                    .with_remedy("subscribe with --enable-message-ordering, or set `ordering: none`"),
             ),
             Self::Subscribed => Finding::good(metadata, "exists, and has a subscription"),
         }

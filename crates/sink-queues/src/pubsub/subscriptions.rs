@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use tailpost_config::OrderingConfig;
 use tailpost_core::report::finding::FindingLevel;
+use tailpost_core::report::{diagnosis, log_failure};
 use tokio::time::Instant;
 
 use super::api::PubsubApi;
@@ -31,7 +32,7 @@ impl SubscriptionWatch {
             Ok(readers) => {
                 let finding = readers.to_finding(topic);
                 if finding.verdict == FindingLevel::Warning {
-                    tracing::warn!("Pub/Sub topic `{topic}` {}", finding.diagnosis);
+                    log_failure!(warn, diagnosis!("Pub/Sub topic `{topic}` {}", finding.diagnosis));
                 }
             }
             // A look with each request would keep the quota used up.

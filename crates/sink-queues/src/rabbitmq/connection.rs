@@ -14,6 +14,7 @@ use tailpost_clients::known_servers::{known_addresses, set_randomize_first_serve
 use tailpost_clients::tls;
 use tailpost_config::{HostPort, QueueServers};
 use tailpost_core::delivery::{DeliveryError, DeliveryErrorKind};
+use tailpost_core::report::diagnosis;
 use tokio::sync::watch;
 use tokio::time::timeout;
 use tokio_util::task::AbortOnDropHandle;
@@ -170,15 +171,14 @@ fn connect_failure(address: &HostPort, error: &lapin::Error) -> DeliveryError {
         ErrorKind::ProtocolError(error)
             if matches!(error.get_id(), 403 | 530) && !error.get_message().as_str().contains("limit") =>
         {
-            DeliveryError::refused(format!(
-                "RabbitMQ {address} answers `{}`, expected a login. Remedy: correct `username`, `password` or the \
-                 virtual host in `url` of the sink",
-                error.get_message()
-            ))
+            DeliveryError::refused(
+                diagnosis!("RabbitMQ {address} answers `{}`, expected a login", error.get_message())
+                    .with_remedy("correct `username`, `password` or the virtual host in `url` of the sink"),
+            )
         }
-        _ => DeliveryError::unavailable(format!(
-            "cannot connect to RabbitMQ {address} ({error}), expected a connection. Remedy: start the server, or \
-             correct `url` and `tls` of the sink"
-        )),
+        _ => DeliveryError::unavailable(
+            diagnosis!("cannot connect to RabbitMQ {address} ({error}), expected a connection")
+                .with_remedy("start the server, or correct `url` and `tls` of the sink"),
+        ),
     }
 }

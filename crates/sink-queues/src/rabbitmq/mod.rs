@@ -19,6 +19,7 @@ use probes::RejectedTopicProbes;
 use tailpost_config::RabbitmqConfig;
 use tailpost_core::delivery::{DeliveryError, RecordFault};
 use tailpost_core::record::{Header, Record};
+use tailpost_core::report::diagnosis;
 use tailpost_sink::engine::{AttemptFailure, AttemptVerdicts, DeliveryJob, DeliveryVerdict, TargetClient};
 use tailpost_sink::standard_headers::{CloudEventsBinding, headers_for_binding};
 
@@ -58,10 +59,11 @@ impl TargetClient for RabbitmqClient {
         };
         let verdicts = tokio::select! {
             biased; // nothing is sent into a blocked connection, where it would wait and become a duplicate
-            reason = connection.wait_until_blocked() => AttemptVerdicts::All(DeliveryVerdict::retry_later(AttemptFailure::Overloaded, format!(
-                "{} blocks publishers (`{reason}`), expected free memory and disk. Remedy: let the consumers catch \
-                 up, or raise the server's limit", self.name
-            ))),
+            reason = connection.wait_until_blocked() => {
+                let why = diagnosis!("{} blocks publishers (`{reason}`), expected free memory and disk", self.name)
+                    .with_remedy("let the consumers catch up, or raise the server's limit");
+                AttemptVerdicts::All(DeliveryVerdict::retry_later(AttemptFailure::Overloaded, why))
+            }
             verdicts = self.publish_job(&connection, job) => AttemptVerdicts::Each(verdicts),
         };
         let is_denied = |verdict: &DeliveryVerdict| matches!(verdict, DeliveryVerdict::Forbidden { .. });
@@ -211,7 +213,8 @@ impl RabbitmqClient {
     fn check_amqp_limits(&self, record: &Record, frame_bytes: usize) -> Option<DeliveryVerdict> {
         let (exchange, routing_key) = self.exchange_and_routing_key(record);
         if exchange.len() > SHORT || routing_key.len() > SHORT {
-            let why = format!("the event's exchange or routing key is too long: expected at most {SHORT} bytes each");
+            let why =
+                diagnosis!("the event's exchange or routing key is too long: expected at most {SHORT} bytes each");
             return Some(DeliveryVerdict::refused(RecordFault::UnknownTopic, why));
         }
         // Each header also has a type and two lengths.
@@ -219,10 +222,8 @@ impl RabbitmqClient {
         let bytes: usize = headers.iter().map(|header| header.byte_len() + 6).sum();
         let limit = frame_bytes.saturating_sub(PROPERTY_BYTES);
         (bytes > limit).then(|| {
-            let why = format!(
-                "the record's headers have {bytes} bytes, expected at most {limit}. Remedy: raise `frame_max` of {}",
-                self.name
-            );
+            let why = diagnosis!("the record's headers have {bytes} bytes, expected at most {limit}")
+                .with_remedy(format!("raise `frame_max` of {}", self.name));
             DeliveryVerdict::refused(RecordFault::TooLarge, why)
         })
     }
@@ -276,22 +277,22 @@ impl RabbitmqClient {
 
     fn unroutable_verdict(&self, record: &Record) -> DeliveryVerdict {
         let (exchange, routing_key) = self.exchange_and_routing_key(record);
-        let why = format!(
-            "no queue on {} takes routing key `{routing_key}` of exchange `{exchange}` (NO_ROUTE), expected one. \
-             Remedy: create the queue and bind it",
+        let why = diagnosis!(
+            "no queue on {} takes routing key `{routing_key}` of exchange `{exchange}` (NO_ROUTE), expected one",
             self.name
-        );
+        )
+        .with_remedy("create the queue and bind it");
         DeliveryVerdict::retry_later(AttemptFailure::Missing, why)
     }
 
     fn nack_verdict(&self, record: &Record) -> DeliveryVerdict {
         let (exchange, routing_key) = self.exchange_and_routing_key(record);
-        let why = format!(
+        let why = diagnosis!(
             "a queue on {} rejects routing key `{routing_key}` of exchange `{exchange}` (nack). One event is retried \
-             for all, and the exchange's other queues get each retry as a repeat. Remedy: let the queue's consumers \
-             catch up, raise its length limit, or start its node",
+             for all, and the exchange's other queues get each retry as a repeat",
             self.name
-        );
+        )
+        .with_remedy("let the queue's consumers catch up, raise its length limit, or start its node");
         DeliveryVerdict::retry_later(AttemptFailure::Busy, why)
     }
 
@@ -305,22 +306,21 @@ impl RabbitmqClient {
         };
         let said = format!("{} answers `{}`", self.name, error.get_message());
         match error.get_id() {
-            403 => DeliveryVerdict::forbidden(format!(
-                "{said}, expected a permission. Remedy: grant the user write access to the exchange, and to the \
-                 routing key if it has topic permissions"
+            403 => DeliveryVerdict::forbidden(diagnosis!("{said}, expected a permission").with_remedy(
+                "grant the user write access to the exchange, and to the routing key if it has topic permissions",
             )),
             _ if is_batch => DeliveryVerdict::Suspect,
             404 => DeliveryVerdict::retry_later(
                 AttemptFailure::Missing,
-                format!("{said}, expected an exchange. Remedy: create the exchange"),
+                diagnosis!("{said}, expected an exchange").with_remedy("create the exchange"),
             ),
             406 if said.contains("message size") => DeliveryVerdict::refused(
                 RecordFault::TooLarge,
-                format!("{said}, expected a smaller message. Remedy: raise `max_message_size` of the server"),
+                diagnosis!("{said}, expected a smaller message").with_remedy("raise `max_message_size` of the server"),
             ),
             _ => DeliveryVerdict::retry_later(
                 AttemptFailure::Busy,
-                format!("{said}, expected a confirm. Remedy: check the server's log"),
+                diagnosis!("{said}, expected a confirm").with_remedy("check the server's log"),
             ),
         }
     }

@@ -8,6 +8,7 @@ use lapin::options::{ExchangeDeclareOptions, QueueDeclareOptions};
 use lapin::types::FieldTable;
 use tailpost_config::RabbitmqConfig;
 use tailpost_core::delivery::DeliveryError;
+use tailpost_core::report::diagnosis;
 use tailpost_core::report::finding::Finding;
 
 use super::SHORT;
@@ -40,7 +41,7 @@ pub(crate) async fn check_rabbitmq_sink(
         findings.push(match check_queue_or_exchange_exists(&connection, kind, &name).await {
             Ok(()) => Finding::good(metadata, "exists"),
             Err(error) if error.to_string().contains("NOT_FOUND") => {
-                Finding::bad(metadata, "does not exist. Remedy: create it")
+                Finding::bad(metadata, diagnosis!("does not exist").with_remedy("create it"))
             }
             Err(error) => Finding::warning(metadata, format!("cannot ask whether it exists: {error}")),
         });
@@ -49,7 +50,8 @@ pub(crate) async fn check_rabbitmq_sink(
 }
 
 pub(crate) fn non_persistent_warning(config: &RabbitmqConfig) -> Option<Finding> {
-    let text = "`persistent: false`: a restart of the server loses the messages. Remedy: remove that key";
+    let text =
+        diagnosis!("`persistent: false`: a restart of the server loses the messages").with_remedy("remove that key");
     (!config.persistent).then(|| Finding::warning(format!("RabbitMQ {}", config.servers), text))
 }
 

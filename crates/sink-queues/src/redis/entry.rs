@@ -6,6 +6,7 @@ use tailpost_clients::redis::{PackedCommands, RedisConnection, RedisFailure};
 use tailpost_config::{RedisConfig, RedisEntry, RedisTrim};
 use tailpost_core::delivery::{DeliveryError, DeliveryErrorKind, RecordFault};
 use tailpost_core::record::Record;
+use tailpost_core::report::diagnosis;
 
 /// The default of `proto-max-bulk-len`.
 const MAX_TEXT: usize = 512 << 20;
@@ -77,9 +78,8 @@ pub(super) fn check_record_size(record: &Record, limit: usize) -> Result<(), Del
         bytes if bytes <= limit => Ok(()),
         bytes => Err(DeliveryError::new(
             DeliveryErrorKind::Record(RecordFault::TooLarge),
-            format!(
-                "the record has {bytes} bytes, expected at most {limit}. Remedy: raise `proto-max-bulk-len` of Redis"
-            ),
+            diagnosis!("the record has {bytes} bytes, expected at most {limit}")
+                .with_remedy("raise `proto-max-bulk-len` of Redis"),
         )),
     }
 }
@@ -90,7 +90,8 @@ pub(super) fn require_stream_or_missing_key(stream: &str, answer: &redis::Value)
         "stream" | "none" => Ok(()),
         found => Err(DeliveryError::new(
             DeliveryErrorKind::Record(RecordFault::Refused),
-            format!("the Redis key `{stream}` holds a {found}, expected a stream. Remedy: delete or rename the key"),
+            diagnosis!("the Redis key `{stream}` holds a {found}, expected a stream")
+                .with_remedy("delete or rename the key"),
         )),
     }
 }

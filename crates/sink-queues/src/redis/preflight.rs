@@ -8,6 +8,7 @@ use tailpost_config::{RedisConfig, RedisTopology};
 use tailpost_core::delivery::DeliveryError;
 use tailpost_core::report::finding::Finding;
 use tailpost_core::report::plural::count_of;
+use tailpost_core::report::{Diagnosis, diagnosis};
 
 use super::{entry, trim};
 
@@ -68,25 +69,26 @@ async fn check_server_setup(
     trim::check_server_supports_max_age(connection, config).await?;
     let info = connection.fetch_info("default").await?;
     let replicas = info.numeric_field::<u32>("connected_slaves");
-    let mut bad = |text: String| findings.push(Finding::bad(&name, text));
+    let mut bad = |text: Diagnosis| findings.push(Finding::bad(&name, text));
     if info.text_field("role") == Some("slave") {
-        bad("is a replica, expected the primary. Remedy: correct `url` of the sink".to_owned());
+        bad(diagnosis!("is a replica, expected the primary").with_remedy("correct `url` of the sink"));
     }
     if info.text_field("cluster_enabled") == Some("1") && !matches!(config.topology, RedisTopology::Cluster) {
-        bad("is a node of a cluster. Remedy: set `cluster: true` in the sink".to_owned());
+        bad(diagnosis!("is a node of a cluster").with_remedy("set `cluster: true` in the sink"));
     }
     if let Some(replicas) = replicas.filter(|replicas| *replicas < config.wait.replicas) {
         let wanted = config.wait.replicas;
-        bad(format!(
-            "has {replicas}, expected {wanted}. Remedy: start them, or lower `wait_for_replicas`",
+        bad(diagnosis!(
+            "has {replicas}, expected {wanted}",
             replicas = count_of(replicas, "replicas")
-        ));
+        )
+        .with_remedy("start them, or lower `wait_for_replicas`"));
     }
     let has_no_file = info.text_field("aof_enabled") == Some("0");
     if has_no_file && config.wait.fsync {
-        bad("has no append-only file, which `wait_for_fsync` needs. Remedy: set `appendonly yes`".to_owned());
+        bad(diagnosis!("has no append-only file, which `wait_for_fsync` needs").with_remedy("set `appendonly yes`"));
     }
-    let mut warn = |text: &str| findings.push(Finding::warning(&name, text));
+    let mut warn = |text: Diagnosis| findings.push(Finding::warning(&name, text));
     let syncs = config.wait.fsync
         || connection
             .fetch_setting("appendfsync")
@@ -95,15 +97,18 @@ async fn check_server_setup(
     // A primary that restarts without its data also empties its replicas.
     if has_no_file || (config.wait.replicas == 0 && !syncs) {
         warn(
-            "acknowledges records before they are on disk. Remedy: set `appendonly yes`, and `appendfsync always` or \
-             `wait_for_fsync`",
+            diagnosis!("acknowledges records before they are on disk")
+                .with_remedy("set `appendonly yes`, and `appendfsync always` or `wait_for_fsync`"),
         );
     }
     let with_stopped = connection.count_replicas_known_to_sentinels().await;
     if with_stopped.max(replicas.map(u64::from)) > Some(config.wait.replicas.into()) {
         warn(
-            "has more replicas than `wait_for_replicas`, so a fail-over after a crash, or to a replica that has \
-             not caught up, can lose acknowledged records. Remedy: raise `wait_for_replicas`",
+            diagnosis!(
+                "has more replicas than `wait_for_replicas`, so a fail-over after a crash, or to a replica that has \
+                 not caught up, can lose acknowledged records"
+            )
+            .with_remedy("raise `wait_for_replicas`"),
         );
     }
     if matches!(config.topology, RedisTopology::Sentinel(_))
@@ -114,14 +119,14 @@ async fn check_server_setup(
                 .is_none())
     {
         warn(
-            "refuses INFO or WAIT, so a planned fail-over can lose records. Remedy: allow the user \
-             `+info +wait` on every server",
+            diagnosis!("refuses INFO or WAIT, so a planned fail-over can lose records")
+                .with_remedy("allow the user `+info +wait` on every server"),
         );
     }
     if config.trim.is_some() {
         warn(
-            "trims entries by the sink's `max_length` or `max_age`, read or not. Remedy: keep that limit above any \
-             backlog of a consumer",
+            diagnosis!("trims entries by the sink's `max_length` or `max_age`, read or not")
+                .with_remedy("keep that limit above any backlog of a consumer"),
         );
     }
     if info
@@ -129,7 +134,10 @@ async fn check_server_setup(
         .is_some_and(|policy| policy.starts_with("allkeys"))
         && info.text_field("maxmemory") != Some("0")
     {
-        warn("may evict whole streams when its memory is full. Remedy: set `maxmemory-policy noeviction`");
+        warn(
+            diagnosis!("may evict whole streams when its memory is full")
+                .with_remedy("set `maxmemory-policy noeviction`"),
+        );
     }
     Ok(findings)
 }

@@ -8,6 +8,7 @@ use tailpost_clients::redis::{
 };
 use tailpost_config::{RedisConfig, RedisTopology, cluster_hash_tag};
 use tailpost_core::delivery::{DeliveryError, DeliveryErrorKind};
+use tailpost_core::report::diagnosis;
 use tailpost_core::status::PipelineStatus;
 use tailpost_sink::engine::{AttemptFailure, AttemptVerdicts, BatchTopics, DeliveryJob, DeliveryVerdict, TargetClient};
 use tokio_util::task::AbortOnDropHandle;
@@ -73,13 +74,13 @@ impl TargetClient for RedisStreamsClient {
             // The server refuses the whole transaction for one forbidden key, and does not name it.
             Err(failure) if failure.code.as_deref() == Some("NOPERM") => {
                 AttemptVerdicts::All(if job.records().all(|record| &*record.topic == first) {
-                    DeliveryVerdict::forbidden(format!("cannot add to stream `{first}`: {}", failure.error))
+                    DeliveryVerdict::forbidden(diagnosis!("cannot add to stream `{first}`: {}", failure.error))
                 } else {
                     DeliveryVerdict::Suspect
                 })
             }
             Err(failure) => {
-                if failure.error.text.contains("OOM ") {
+                if failure.is_out_of_memory() {
                     self.streams_to_trim.trim_streams_by_age(&self.nodes).await;
                 }
                 AttemptVerdicts::All(verdict_from_redis_failure(failure))

@@ -3,9 +3,10 @@
 use std::collections::HashSet;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use tailpost_clients::redis::{NEEDS_MINID, RedisConnection, RedisFailure, RedisNodes, hash_slot};
+use tailpost_clients::redis::{MINID_REMEDY, NEEDS_MINID, RedisConnection, RedisFailure, RedisNodes, hash_slot};
 use tailpost_config::{Pipeline, QueueTarget, RedisConfig, RedisTrim};
 use tailpost_core::delivery::DeliveryError;
+use tailpost_core::report::diagnosis;
 
 use super::entry;
 
@@ -85,10 +86,13 @@ pub(super) async fn check_server_supports_max_age(
         .zip(numbers.next())
         .is_some_and(|version| version < (6, 2))
     {
-        Err(DeliveryError::refused(format!(
-            "Redis {} has version {version}, expected {NEEDS_MINID}",
-            connection.address
-        ))
+        Err(DeliveryError::refused(
+            diagnosis!(
+                "Redis {} has version {version}, expected {NEEDS_MINID}",
+                connection.address
+            )
+            .with_remedy(MINID_REMEDY),
+        )
         .into())
     } else {
         Ok(())

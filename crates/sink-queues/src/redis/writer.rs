@@ -14,6 +14,7 @@ use tailpost_core::acks::{Acks, Seq};
 use tailpost_core::dead_letter::DeadLetter;
 use tailpost_core::delivery::{DeliveryError, DeliveryErrorKind};
 use tailpost_core::failpoint;
+use tailpost_core::report::diagnosis;
 use tailpost_sink::dead_letter_store::DeadLetterWriter;
 use tailpost_sink::writer_thread::BlockingWriter;
 use tailpost_stores::shared::new_owner_id;
@@ -216,7 +217,7 @@ impl RedisWriter {
             } else {
                 "the checkpoint could not be set back, so records of that transaction are missing"
             };
-            let text = format!(
+            let text = diagnosis!(
                 "an entry failed inside a transaction, and {checkpoint}: {}",
                 failure.error.text
             );
@@ -249,9 +250,8 @@ fn taken_over_error() -> DeliveryError {
 
 async fn with_timeout<T>(step: impl Future<Output = Result<T, DeliveryError>>) -> Result<T, DeliveryError> {
     timeout(STEP_TIMEOUT, step).await.unwrap_or_else(|_| {
-        let text = format!(
-            "Redis did not answer within {STEP_TIMEOUT:?}, expected an answer. Remedy: find out why the server is slow"
-        );
+        let text = diagnosis!("Redis did not answer within {STEP_TIMEOUT:?}, expected an answer")
+            .with_remedy("find out why the server is slow");
         Err(DeliveryError::unavailable(text))
     })
 }

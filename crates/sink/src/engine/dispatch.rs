@@ -11,9 +11,9 @@ use tailpost_config::RetryConfig;
 use tailpost_config::syntax::quantity::format_duration;
 use tailpost_core::acks::{Acks, RefusalReport, Seq};
 use tailpost_core::delivery::{DeliveryError, DeliveryErrorKind, RecordFault};
-use tailpost_core::report::diagnosis::Diagnosis;
 use tailpost_core::report::error_text::one_line_excerpt;
 use tailpost_core::report::plural::count_of;
+use tailpost_core::report::{Diagnosis, diagnosis, log_failure};
 use tailpost_core::status::{PipelineStatus, RequiredAccess};
 use tailpost_core::time::timer::sleep_until_or_forever;
 use tokio::sync::mpsc;
@@ -115,7 +115,11 @@ impl<C: TargetClient> Dispatcher<C> {
             {
                 return self.acks.report_sink_broken(error);
             }
-            Ok(Err(error)) => tracing::warn!(%error, "the sink is not connected; it tries again with the first event"),
+            Ok(Err(error)) => log_failure!(
+                warn,
+                error = error,
+                "the sink is not connected; it tries again with the first event"
+            ),
             // After a timeout, the first attempt tells what is wrong.
             Err(_) => {}
             Ok(Ok(())) => self.status.record_access_success(RequiredAccess::SinkLogin),
@@ -302,14 +306,14 @@ impl<C: TargetClient> Dispatcher<C> {
 
     fn fail_expired_job(&mut self, job: DeliveryJob) {
         let limit = format_duration(self.retry.give_up_after.unwrap_or_default());
-        let why = format!("the target did not accept it within {limit} (`retry.give_up_after`)");
+        let why = diagnosis!("the target did not accept it within {limit} (`retry.give_up_after`)");
         self.fail_job_permanently(job, &why, RecordFault::Expired);
     }
 
     /// Refuses the job's event, and adds the last error to the reason. A batch is split into single events instead.
-    fn fail_job_permanently(&mut self, mut job: DeliveryJob, why: &str, fault: RecordFault) {
+    fn fail_job_permanently(&mut self, mut job: DeliveryJob, why: &Diagnosis, fault: RecordFault) {
         let why = match &job.trouble {
-            Some(trouble) => format!("{why}; last error: {}", trouble.why),
+            Some(trouble) => diagnosis!("{why}; last error: {}", trouble.why),
             None => why.to_owned(),
         };
         self.clear_retry_status(&mut job);
@@ -397,8 +401,8 @@ impl<C: TargetClient> Dispatcher<C> {
                 why,
                 how: AttemptFailure::Unreached | AttemptFailure::Cut,
                 ..
-            } if tls::mentions_certificate_refusal(&why) => {
-                DeliveryVerdict::retry_later(AttemptFailure::Certificate, Diagnosis::from_message(why).cause)
+            } if tls::mentions_certificate_refusal(why.cause()) => {
+                DeliveryVerdict::retry_later(AttemptFailure::Certificate, why.without_remedies())
             }
             verdict => verdict,
         };
@@ -443,7 +447,7 @@ impl<C: TargetClient> Dispatcher<C> {
     fn retry_or_give_up(
         &mut self,
         mut job: DeliveryJob,
-        why: String,
+        why: Diagnosis,
         said: String,
         after: Option<Duration>,
         how: AttemptFailure,
@@ -472,14 +476,11 @@ impl<C: TargetClient> Dispatcher<C> {
                 self.missing.remember_topics_of(&job);
             }
             self.clear_retry_status(&mut job);
-            let why = Diagnosis::from_message(why).append_cause_and_remedy(
-                "; ",
-                format!("it was tried {times}", times = count_of(attempts, "times")),
-            );
+            let why = diagnosis!("{why}; it was tried {}", count_of(attempts, "times"));
             return if is_batch {
                 self.queues.requeue_records_individually(job);
             } else {
-                self.report_job_refused(job, why.to_string(), said, how.to_record_fault());
+                self.report_job_refused(job, why, said, how.to_record_fault());
             };
         }
         job.items
@@ -490,13 +491,9 @@ impl<C: TargetClient> Dispatcher<C> {
         let events = job.items.len();
         let wait_ms = wait.as_millis();
         self.number += 1;
-        let why: Arc<str> = match C::remedy_for_failure(how) {
-            Some(remedy) => Arc::from(
-                Diagnosis::from_message(why)
-                    .append_cause_and_remedy("; ", remedy)
-                    .to_string(),
-            ),
-            None => Arc::from(why),
+        let why = match C::remedy_for_failure(how) {
+            Some(advice) => diagnosis!("{why}; {advice}"),
+            None => why,
         };
         let first = job.items.iter().min_by_key(|item| item.seq);
         let trouble = RetriedJob {
@@ -506,7 +503,7 @@ impl<C: TargetClient> Dispatcher<C> {
             number: self.number,
             keys: job.key_count(),
             is_reached: how != AttemptFailure::Unreached,
-            why: Arc::clone(&why),
+            why: why.clone(),
             first: first.map_or(Seq(0), |item| item.seq),
             key: first
                 .and_then(|item| item.record.unencoded_key())
@@ -523,12 +520,28 @@ impl<C: TargetClient> Dispatcher<C> {
         self.status
             .set_earliest_failed_attempts(self.retried.failed_attempts_of_oldest_jobs());
         // The level of a log line must be a constant.
-        let error = &*why;
+
         let message = "the delivery failed and will be retried";
         if has_changed {
-            tracing::warn!(error, attempts, most = max, events, wait_ms, "{message}");
+            log_failure!(
+                warn,
+                error = why,
+                attempts,
+                max_attempts = max,
+                events,
+                wait_ms,
+                "{message}"
+            );
         } else {
-            tracing::debug!(error, attempts, most = max, events, wait_ms, "{message}");
+            log_failure!(
+                debug,
+                error = why,
+                attempts,
+                max_attempts = max,
+                events,
+                wait_ms,
+                "{message}"
+            );
         }
         if self.is_job_cancelled(&job) {
             self.fail_cancelled_job(job);
@@ -553,7 +566,7 @@ impl<C: TargetClient> Dispatcher<C> {
         });
     }
 
-    fn report_job_refused(&mut self, mut job: DeliveryJob, why: String, said: String, fault: RecordFault) {
+    fn report_job_refused(&mut self, mut job: DeliveryJob, why: Diagnosis, said: String, fault: RecordFault) {
         let open = job.items.iter().map(|item| item.seq).collect();
         for item in std::mem::take(&mut job.items) {
             self.withdrawn.remove(&item.seq);

@@ -4,6 +4,7 @@ use tailpost_core::acks::Acks;
 use tailpost_core::record::{REPLAYED_AT, Record};
 use tailpost_core::report::error_text::one_line_excerpt;
 use tailpost_core::report::log_throttle::LogThrottle;
+use tailpost_core::report::{diagnosis, log_failure};
 use tailpost_core::status::PipelineStatus;
 use tokio::time::Instant;
 
@@ -47,10 +48,14 @@ impl DroppedDuplicates {
                         .suppressed_count_if_may_log("maybe sent", Instant::now())
                         .is_some()
                 {
-                    tracing::warn!(
-                        "the target drops events whose ids it has seen. That is harmless if the last run was killed, \
-                         which this state folder does not show; otherwise different events have the same id. Remedy: \
-                         set a new `id_prefix` of the sink, and send them again with `tailpost replay`"
+                    log_failure!(
+                        warn,
+                        diagnosis!(
+                            "the target drops events whose ids it has seen. That is harmless if the last run was \
+                             killed, which this state folder does not show; otherwise different events have the same \
+                             id"
+                        )
+                        .with_remedy("set a new `id_prefix` of the sink, and send them again with `tailpost replay`")
                     );
                 }
                 continue;
@@ -59,17 +64,22 @@ impl DroppedDuplicates {
             let Some(spared) = self.warnings.suppressed_count_if_may_log("dropped", Instant::now()) else {
                 continue;
             };
-            tracing::warn!(
+            log_failure!(
+                warn,
+                diagnosis!(
+                    "the target dropped an event as a repeat at its first sending, because another message has its id"
+                )
+                .with_remedy(
+                    "if another pipeline uses the same ids, or a restore or TRUNCATE has set their counter back, set \
+                     a new `id_prefix` of the sink; if the application repeats ids, set `columns.event_id` to a \
+                     unique field or to null; then send the event again with `tailpost replay`"
+                ),
                 topic = one_line_excerpt(record.topic.as_bytes()),
                 event_id = record
                     .metadata
                     .as_ref()
                     .map(|metadata| one_line_excerpt(metadata.event_id.as_bytes())),
-                spared = (spared > 0).then_some(spared),
-                "the target dropped an event as a repeat at its first sending, because another message has its id. \
-                 Remedy: if another pipeline uses the same ids, or a restore or TRUNCATE has set their counter back, \
-                 set a new `id_prefix` of the sink; if the application repeats ids, set `columns.event_id` to a unique \
-                 field or to null; then send the event again with `tailpost replay`"
+                spared = (spared > 0).then_some(spared)
             );
         }
     }

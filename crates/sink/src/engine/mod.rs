@@ -32,6 +32,7 @@ use tailpost_core::acks::{Acks, Seq};
 use tailpost_core::delivery::DeliveryError;
 use tailpost_core::record::Record;
 use tailpost_core::record::outgoing::OutgoingRecord;
+use tailpost_core::report::{Diagnosis, diagnosis};
 use tailpost_core::status::PipelineStatus;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
@@ -75,19 +76,23 @@ pub trait TargetClient: Send + Sync + 'static {
 
     /// The advice for the operator while an attempt that failed in this way is retried. `None` if the failure's own text
     /// has the advice.
-    fn remedy_for_failure(how: AttemptFailure) -> Option<&'static str> {
+    fn remedy_for_failure(how: AttemptFailure) -> Option<Diagnosis> {
         match how {
-            AttemptFailure::TimedOut => Some(SLOW_TARGET),
-            AttemptFailure::Certificate => Some(REFUSED_CERTIFICATE),
+            AttemptFailure::TimedOut => Some(slow_target()),
+            AttemptFailure::Certificate => Some(refused_certificate()),
             _ => None,
         }
     }
 }
 
-pub const REFUSED_CERTIFICATE: &str =
-    "expected a connection. Remedy: renew the certificates, or correct `tls` of the sink";
-pub const SLOW_TARGET: &str = "expected an answer in that time. Remedy: find out why the target is slow, \
-    lower `concurrency`, or raise `retry.attempt_timeout`";
+pub fn refused_certificate() -> Diagnosis {
+    diagnosis!("expected a connection").with_remedy("renew the certificates, or correct `tls` of the sink")
+}
+
+pub fn slow_target() -> Diagnosis {
+    diagnosis!("expected an answer in that time")
+        .with_remedy("find out why the target is slow, lower `concurrency`, or raise `retry.attempt_timeout`")
+}
 
 #[derive(Debug, Clone, Copy)]
 pub struct EngineSettings {

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 use tailpost_core::acks::Seq;
+use tailpost_core::report::Diagnosis;
 use tailpost_core::status::events::LISTED_EVENTS;
 use tailpost_core::status::{FailedAttempts, SinkRetry};
 
@@ -21,7 +22,7 @@ pub(super) struct RetriedJob {
     pub(super) keys: usize,
     /// Whether the last attempt could connect to the target.
     pub(super) is_reached: bool,
-    pub(super) why: Arc<str>,
+    pub(super) why: Diagnosis,
     /// Sequence number of the job's earliest event.
     pub(super) first: Seq,
     /// The record key of the job's earliest event. A long key is cut for the status.
@@ -39,21 +40,21 @@ pub(super) struct RetriedJobs {
     keys: usize,
     unreached: usize,
     /// Number of jobs for each error text.
-    causes: HashMap<Arc<str>, usize>,
+    causes: HashMap<Diagnosis, usize>,
 }
 
 impl RetriedJobs {
     pub(super) fn add(&mut self, trouble: RetriedJob) {
         let keys = trouble.keys;
         let is_reached = trouble.is_reached;
-        let why = Arc::clone(&trouble.why);
+        let why = trouble.why.clone();
         let attempts = FailedAttempts {
             seq: trouble.first,
             key: trouble.key.clone(),
             event_id: trouble.event_id.clone(),
             answer: trouble.answer.clone(),
             count: trouble.attempts.0,
-            last_error: Arc::clone(&why),
+            last_error: why.clone(),
         };
         if self.jobs.insert(trouble) {
             self.by_seq.insert(attempts.seq, Arc::new(attempts));
@@ -64,7 +65,7 @@ impl RetriedJobs {
     }
 
     /// Whether a job is already being retried with this error text.
-    pub(super) fn has_job_with_error(&self, why: &str) -> bool {
+    pub(super) fn has_job_with_error(&self, why: &Diagnosis) -> bool {
         self.causes.contains_key(why)
     }
 
@@ -89,7 +90,7 @@ impl RetriedJobs {
 
     /// A summary of all retries for the status, with the error of the job that has the most attempts; `None` if there
     /// are no retries.
-    pub(super) fn status_summary(&self) -> Option<(SinkRetry, &str)> {
+    pub(super) fn status_summary(&self) -> Option<(SinkRetry, &Diagnosis)> {
         let max = self.jobs.first()?;
         let retry = SinkRetry {
             attempts: max.attempts.0,
@@ -98,7 +99,7 @@ impl RetriedJobs {
             is_reached: self.unreached == 0,
             is_denied: max.is_denied.0,
         };
-        Some((retry, &*max.why))
+        Some((retry, &max.why))
     }
 }
 
@@ -119,7 +120,7 @@ mod tests {
             number: 0,
             keys,
             is_reached,
-            why: Arc::from(format!("{attempts} in vain")),
+            why: format!("{attempts} in vain").into(),
             first: Seq(seconds),
         }
     }
@@ -132,10 +133,10 @@ mod tests {
         for one in [&young, &old, &away] {
             retried.add(one.clone());
         }
-        assert!(retried.has_job_with_error("1 in vain") && retried.has_job_with_error("7 in vain"));
+        assert!(retried.has_job_with_error(&"1 in vain".into()) && retried.has_job_with_error(&"7 in vain".into()));
         let shown = |retried: &RetriedJobs| {
             let (retry, why) = retried.status_summary()?;
-            assert_eq!(why, format!("{} in vain", retry.attempts), "its own cause");
+            assert_eq!(why.cause(), format!("{} in vain", retry.attempts), "its own cause");
             Some((retry.attempts, retry.at, retry.keys, retry.is_reached))
         };
         assert_eq!(
@@ -150,7 +151,7 @@ mod tests {
         // Removing the same delivery a second time changes nothing.
         retried.remove(&old);
         assert_eq!(shown(&retried), Some((1, young.at, 1, true)));
-        assert!(retried.has_job_with_error("1 in vain") && !retried.has_job_with_error("7 in vain"));
+        assert!(retried.has_job_with_error(&"1 in vain".into()) && !retried.has_job_with_error(&"7 in vain".into()));
         retried.remove(&young);
         assert_eq!(retried.status_summary(), None);
     }

@@ -119,7 +119,7 @@ async fn outcome_with_settings(
 async fn a_failed_record_of_a_batch_holds_back_its_own_key_and_the_others_are_sent_once() {
     for how in [AttemptFailure::Busy, AttemptFailure::Cut, AttemptFailure::TimedOut] {
         let client = Scripted::new(move |name| match name {
-            "a1" => DeliveryVerdict::retry_later(how, "not now".to_owned()),
+            "a1" => DeliveryVerdict::retry_later(how, "not now".into()),
             _ => DeliveryVerdict::Accepted,
         });
         let (accepted, refused) = outcome(client, &["a1", "b1", "a2", "b2"]).await;
@@ -131,8 +131,8 @@ async fn a_failed_record_of_a_batch_holds_back_its_own_key_and_the_others_are_se
 #[tokio::test(start_paused = true)]
 async fn each_failed_record_of_a_batch_reports_its_own_error_and_attempt_count() {
     let client = Scripted::new(|name| match name {
-        "a1" => DeliveryVerdict::refused(RecordFault::TooLarge, "too large".to_owned()),
-        "b1" | "c1" => DeliveryVerdict::retry_later(AttemptFailure::Missing, "no queue".to_owned()),
+        "a1" => DeliveryVerdict::refused(RecordFault::TooLarge, "too large".into()),
+        "b1" | "c1" => DeliveryVerdict::retry_later(AttemptFailure::Missing, "no queue".into()),
         _ => DeliveryVerdict::Accepted,
     });
     let (accepted, mut refused) = outcome(client, &["a1", "b1", "c1", "d1", "a2"]).await;
@@ -145,7 +145,7 @@ async fn each_failed_record_of_a_batch_reports_its_own_error_and_attempt_count()
 #[tokio::test(start_paused = true)]
 async fn only_the_first_failed_record_of_a_key_uses_up_attempts() {
     let client = Scripted::new(|name| match name {
-        "a2" | "a3" => DeliveryVerdict::retry_later(AttemptFailure::Missing, "no queue".to_owned()),
+        "a2" | "a3" => DeliveryVerdict::retry_later(AttemptFailure::Missing, "no queue".into()),
         _ => DeliveryVerdict::Accepted,
     });
     let mut settings = settings();
@@ -158,7 +158,7 @@ async fn only_the_first_failed_record_of_a_key_uses_up_attempts() {
 #[tokio::test(start_paused = true)]
 async fn a_topic_known_to_be_missing_gets_one_attempt_unless_max_attempts_is_configured() {
     for (max_attempts, expected) in [(5, [5, 1]), (3, [3, 3])] {
-        let client = Scripted::new(|_| DeliveryVerdict::retry_later(AttemptFailure::Missing, "no queue".to_owned()));
+        let client = Scripted::new(|_| DeliveryVerdict::retry_later(AttemptFailure::Missing, "no queue".into()));
         let mut settings = settings();
         settings.retry.max_attempts = Some(max_attempts);
         let (_, refused) = outcome_with_settings(client, settings, &["a>gone", PAUSE, "b>gone"]).await;
@@ -169,7 +169,7 @@ async fn a_topic_known_to_be_missing_gets_one_attempt_unless_max_attempts_is_con
 #[tokio::test(start_paused = true)]
 async fn after_a_fatal_answer_only_earlier_records_are_sent() {
     let client = Scripted::new(|name| match name {
-        "c1" => DeliveryVerdict::Fatal { why: "gone".to_owned() },
+        "c1" => DeliveryVerdict::Fatal { why: "gone".into() },
         _ => DeliveryVerdict::Accepted,
     });
     let (accepted, _) = outcome(client, &["a1", "a2", "a3", "b1", "c1", "b2", "c2", "a4"]).await;

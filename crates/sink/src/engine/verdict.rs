@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use tailpost_core::delivery::{DeliveryError, DeliveryErrorKind, RecordFault};
 use tailpost_core::report::error_text::one_line_excerpt;
+use tailpost_core::report::{Diagnosis, diagnosis};
 use tailpost_core::status::RequiredAccess;
 
 /// The result of one attempt.
@@ -39,7 +40,7 @@ pub enum DeliveryVerdict {
     Repeat,
     /// The records should be retried. If there was no answer, the target may have them anyway.
     Later {
-        why: String,
+        why: Diagnosis,
         /// The target's own words, which may contain event data.
         said: String,
         /// The delay that the target asked for.
@@ -48,7 +49,7 @@ pub enum DeliveryVerdict {
     },
     /// The target will never accept this request. A batch is sent again in smaller parts, to find the culprit.
     Refused {
-        why: String,
+        why: Diagnosis,
         said: String,
         fault: RecordFault,
     },
@@ -58,13 +59,13 @@ pub enum DeliveryVerdict {
     /// record may be at fault, and an attempt of its own must tell.
     Postponed { alone: bool },
     /// The target denies access, whatever the event. The engine waits if this access has worked, and halts otherwise.
-    Forbidden { why: String, access: RequiredAccess },
+    Forbidden { why: Diagnosis, access: RequiredAccess },
     /// The pipeline must halt.
-    Fatal { why: String },
+    Fatal { why: Diagnosis },
 }
 
 impl DeliveryVerdict {
-    pub fn retry_later(how: AttemptFailure, why: String) -> Self {
+    pub fn retry_later(how: AttemptFailure, why: Diagnosis) -> Self {
         Self::Later {
             why,
             said: String::new(),
@@ -74,7 +75,7 @@ impl DeliveryVerdict {
     }
 
     /// The target denies the right to write.
-    pub fn forbidden(why: String) -> Self {
+    pub fn forbidden(why: Diagnosis) -> Self {
         Self::Forbidden {
             why,
             access: RequiredAccess::SinkWrite,
@@ -83,19 +84,19 @@ impl DeliveryVerdict {
 
     /// The connection to `target` broke during the attempt.
     pub fn connection_broken(target: &str, error: &dyn Display) -> Self {
-        let why = format!("the connection to {target} broke ({error}); tailpost connects again");
+        let why = diagnosis!("the connection to {target} broke ({error}); tailpost connects again");
         Self::retry_later(AttemptFailure::Cut, why)
     }
 
     /// `target` did not answer within `limit`.
     pub fn timed_out(target: &str, limit: Duration) -> Self {
-        let why = format!(
+        let why = diagnosis!(
             "{target} did not answer within {limit:?} (`retry.attempt_timeout`); it may have processed the request anyway"
         );
         Self::retry_later(AttemptFailure::TimedOut, why)
     }
 
-    pub fn refused(fault: RecordFault, why: String) -> Self {
+    pub fn refused(fault: RecordFault, why: Diagnosis) -> Self {
         Self::Refused {
             why,
             said: String::new(),
@@ -108,12 +109,12 @@ impl DeliveryVerdict {
     }
 
     /// The reason; empty for a verdict that has none.
-    pub fn reason(&self) -> &str {
+    pub fn reason(&self) -> Diagnosis {
         match self {
             Self::Later { why, .. } | Self::Refused { why, .. } | Self::Forbidden { why, .. } | Self::Fatal { why } => {
-                why
+                why.clone()
             }
-            Self::Accepted | Self::Repeat | Self::Suspect | Self::Postponed { .. } => "",
+            Self::Accepted | Self::Repeat | Self::Suspect | Self::Postponed { .. } => Diagnosis::default(),
         }
     }
 

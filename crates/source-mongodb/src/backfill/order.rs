@@ -7,6 +7,7 @@ use tailpost_backfill::cursor_cipher::{CursorCipher, is_any_column_masked};
 use tailpost_config::{MongodbSourceConfig, ProcessorConfig};
 use tailpost_core::hex;
 use tailpost_core::position::TableCursor;
+use tailpost_core::report::{Diagnosis, diagnosis};
 use tailpost_core::row::Table;
 use tailpost_source::TableError;
 
@@ -115,7 +116,7 @@ impl DocumentOrder {
         collection: &Collection,
         mut stages: Vec<Document>,
         aggregate: Option<&str>,
-    ) -> Result<Option<String>, MongodbError> {
+    ) -> Result<Option<Diagnosis>, MongodbError> {
         let (name, order) = (&self.collection, self.paths.join(", "));
         let references = field_references(&self.paths[..self.paths.len() - 1]);
         let types = references
@@ -126,10 +127,13 @@ impl DocumentOrder {
             doc! {"$group": {"_id": Vec::from_iter(types)}},
         ];
         if server.count(collection, [&stages[..], &by_types].concat()).await? > 1 {
-            return Ok(Some(format!(
-                "`{name}` is read in the order of {order}, but some documents lack such a field or have it in another type, so \
-                 they come out of turn. Remedy: name a field that all documents have in `start.backfill.order_by`"
-            )));
+            return Ok(Some(
+                diagnosis!(
+                    "`{name}` is read in the order of {order}, but some documents lack such a field or have it in \
+                     another type, so they come out of turn"
+                )
+                .with_remedy("name a field that all documents have in `start.backfill.order_by`"),
+            ));
         }
         let is_object_id = doc! {"$eq": [{"$type": "$_id"}, "objectId"]};
         let mut tie = Vec::from_iter(references.into_iter().map(Bson::from));
@@ -146,10 +150,11 @@ impl DocumentOrder {
         ]);
         let ties = server.count(collection, stages).await?;
         Ok((ties > 0).then(|| {
-            format!(
-                "`{name}` is read in the order of {order}; in at least {ties} places, that may not be the order in which a key's events \
-                 were written. Remedy: name a counter in `start.backfill.order_by`"
+            diagnosis!(
+                "`{name}` is read in the order of {order}; in at least {ties} places, that may not be the order in \
+                 which a key's events were written"
             )
+            .with_remedy("name a counter in `start.backfill.order_by`")
         }))
     }
 }

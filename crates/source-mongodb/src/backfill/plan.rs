@@ -5,6 +5,7 @@ use std::sync::Arc;
 use bson::{Document, doc};
 use tailpost_config::{BackfillConfig, MongodbSourceConfig, Pipeline};
 use tailpost_core::position::{BackfillScope, TableCursor};
+use tailpost_core::report::Diagnosis;
 use tailpost_core::row::{NameCase, Table};
 use tailpost_source::backfill_plan::{BackfillPlan, BackfillPurpose, named_order};
 use tailpost_source::{SourceError, TableError};
@@ -29,7 +30,7 @@ impl CollectionToRead {
         &self,
         server: &MongodbServer,
         config: &MongodbSourceConfig,
-    ) -> Result<Option<String>, MongodbError> {
+    ) -> Result<Option<Diagnosis>, MongodbError> {
         let aggregate = config.outbox_fields.fields_for_table(&self.table).aggregate;
         self.order
             .find_risk(server, &self.collection, self.wanted.clone(), aggregate)

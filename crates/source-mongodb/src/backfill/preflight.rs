@@ -2,6 +2,7 @@
 
 use tailpost_backfill::preflight::{BACKFILL, EXISTING, ExistingRowsCheck, describe_unsent_rows};
 use tailpost_config::MongodbSourceConfig;
+use tailpost_core::report::diagnosis;
 use tailpost_core::report::finding::Finding;
 use tailpost_core::report::plural::count_of;
 use tailpost_core::row::NameCase;
@@ -39,7 +40,7 @@ pub(super) async fn check_existing_documents(
                     if count == 0 && cursor.is_none() && server.query_size(&planned.collection).await?.rows > 0 {
                         Finding::warning(
                             EXISTING,
-                            format!("{text}, because none matches `where`. Remedy: check its fields' names"),
+                            diagnosis!("{text}, because none matches `where`").with_remedy("check its fields' names"),
                         )
                     } else {
                         Finding::good(EXISTING, text)

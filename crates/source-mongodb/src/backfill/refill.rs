@@ -1,5 +1,9 @@
 //! Gathers the facts about a refill from MongoDB. No field of a document proves that it was read, so a refill sends all.
 
+use super::plan::CollectionToRead;
+use crate::MongodbServer;
+use crate::backfill::plan::plan_collections;
+use crate::collections::run_side_by_side;
 use bson::oid::ObjectId;
 use bson::{DateTime, Document, doc};
 use tailpost_backfill::refill::bounds::{OutboxPast, RowBound};
@@ -7,13 +11,8 @@ use tailpost_backfill::refill::risks::{OutboxOutlook, OutboxTraits, OutboxWords,
 use tailpost_backfill::refill::survey::{PipelinePast, RefillOutlook, RefillSurvey};
 use tailpost_config::{MongodbSourceConfig, MongodbStart};
 use tailpost_core::position::RowsBeforeGap;
-use tailpost_core::report::diagnosis::Diagnosis;
+use tailpost_core::report::diagnosis;
 use tailpost_source::{SourceError, TableError};
-
-use super::plan::CollectionToRead;
-use crate::MongodbServer;
-use crate::backfill::plan::plan_collections;
-use crate::collections::run_side_by_side;
 
 const WORDS: OutboxWords = OutboxWords {
     rows: "documents",
@@ -108,10 +107,8 @@ pub(crate) async fn look_ahead(
                 && !past.owes_limited_backfill()
                 && outbox.count_maybe_left_out().await? > 0;
             let old = has_old.then(|| {
-                Diagnosis::from_message(
-                    "has documents that the pipeline may have left out, and a refill sends all documents. \
-                     Remedy: delete the documents from before the first start, if none of them needs to be sent",
-                )
+                diagnosis!("has documents that the pipeline may have left out, and a refill sends all documents")
+                    .with_remedy("delete the documents from before the first start, if none of them needs to be sent")
             });
             Ok::<_, SourceError>(OutboxOutlook {
                 traits,
@@ -150,7 +147,7 @@ impl SurveyedCollection<'_> {
             words: &WORDS,
             has_event_ids: fields.id.is_none_or(|id| id.name().is_some()),
             has_known_order: is_named,
-            order_ambiguity: ambiguity.map(Diagnosis::from_message),
+            order_ambiguity: ambiguity,
             expires: collection.is_capped || self.server.has_ttl_index(collection).await?,
         })
     }

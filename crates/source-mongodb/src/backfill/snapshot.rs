@@ -13,6 +13,7 @@ use tailpost_backfill::{InsertIdentifier, Snapshot};
 use tailpost_config::MongodbSourceConfig;
 use tailpost_core::event::SelectedAs;
 use tailpost_core::position::{LogPosition, RowIdentity};
+use tailpost_core::report::log_failure;
 use tailpost_core::report::plural::{agree, count_of};
 use tailpost_source::backfill_plan::BackfillPlan;
 use tailpost_source::progress::table_progress::with_progress;
@@ -171,7 +172,7 @@ impl Snapshot for DocumentSnapshot<'_> {
             if self.warns_of_order
                 && let Some(risk) = planned.find_risk(&self.server, self.config).await?
             {
-                tracing::warn!("{risk}");
+                log_failure!(warn, risk);
             }
             while let Err(error) = list_keys(&self.server, planned, self.time, &mut self.keys).await {
                 if !may_try_without_snapshot(&mut self.time, &error) {
@@ -233,7 +234,7 @@ impl Snapshot for DocumentSnapshot<'_> {
                         .await?;
                 }
             }
-            decoder.take_warning().inspect(|text| tracing::warn!("{text}"));
+            decoder.take_warning().inspect(|text| log_failure!(warn, text));
             sender.flush().await?;
         }
         if deleted > 0 {

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use tailpost_binlog::events::{EventHeader, EventKind, QueryEvent, RowsEvent, RowsHeader, RowsKind};
 use tailpost_binlog::rows::{RowError, RowIterator, RowPair, count_rows};
 use tailpost_core::event::{Change, ChangeEvent, ChangeOrigin, Operation, OversizedChange, RowChange, SelectedAs};
+use tailpost_core::report::{diagnosis, log_failure};
 use tailpost_core::row::{CellValue, NameCase, Row, Table};
 use tailpost_core::skip::SkipReason;
 
@@ -227,7 +228,11 @@ impl BinlogAssembler {
         if !self.may_skip_unreadable_changes() {
             return Err(error);
         }
-        tracing::warn!(error = %error, "skipped an incomplete outbox row because of --accept-gap");
+        log_failure!(
+            warn,
+            error = error,
+            "skipped an incomplete outbox row because of --accept-gap"
+        );
         Ok(true)
     }
 
@@ -430,12 +435,15 @@ impl BinlogAssembler {
                 // Managed services write heartbeats into the server's own schemas, where the application has no triggers.
                 let is_housekeeping = target.is_some_and(|table| SYSTEM_SCHEMAS.contains(&table.schema.as_str()));
                 if !is_housekeeping && !mem::replace(&mut self.warned.statement_form, true) {
-                    tracing::warn!(
+                    log_failure!(
+                        warn,
+                        diagnosis!(
+                            "a change was written to the binlog as a statement: if it changed a table of this \
+                             pipeline through a trigger or a function, those rows are not published"
+                        )
+                        .with_remedy("set binlog_format = ROW in all of the application's connections"),
                         transaction = %group.id,
-                        place = %self.place,
-                        "a change was written to the binlog as a statement: if it changed a table of this pipeline \
-                         through a trigger or a function, those rows are not published. Remedy: set binlog_format = \
-                         ROW in all of the application's connections"
+                        place = %self.place
                     );
                 }
                 self.held.count_skipped(SkipReason::StatementForm, 1);

@@ -4,6 +4,7 @@ use std::collections::{BTreeSet, HashMap};
 
 use tailpost_clients::mysql::MysqlClientError;
 use tailpost_clients::mysql::client::MysqlClient;
+use tailpost_core::report::Failure;
 
 use super::server::quote_literal;
 use crate::error::MysqlError;

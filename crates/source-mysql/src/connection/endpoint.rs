@@ -1,14 +1,12 @@
 //! Chooses which of the DSN's servers to read. All connections of a session go to that server.
 
-use std::fmt;
-use std::sync::Arc;
-
 use rustls::ClientConfig;
+use std::sync::Arc;
 use tailpost_clients::mysql::MysqlClientError;
 use tailpost_clients::mysql::client::MysqlClient;
 use tailpost_clients::tls;
 use tailpost_config::{MysqlDsn, MysqlHost};
-use tailpost_core::report::error_text::error_chain;
+use tailpost_core::report::{Diagnosis, Failure, diagnosis};
 
 use super::server::ServerVariables;
 use crate::error::MysqlError;
@@ -31,14 +29,11 @@ pub struct TriedServer {
     pub error: MysqlError,
 }
 
-impl fmt::Display for TriedServer {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // Do not repeat the address if the error message already contains it.
-        let error = error_chain(&self.error);
-        if error.contains(&self.host.to_string()) {
-            f.write_str(&error)
-        } else {
-            write!(f, "{}: {error}", self.host)
+impl Failure for TriedServer {
+    fn diagnosis(&self) -> Diagnosis {
+        match &self.error {
+            MysqlError::Client(error) if error.names_address() => self.error.diagnosis(),
+            error => diagnosis!("{}: {error}", self.host),
         }
     }
 }
@@ -134,7 +129,7 @@ fn require_expected_galera_node(variables: &ServerVariables, wanted: Option<&str
 mod tests {
     use std::io;
 
-    use tailpost_source::RecoveryAction;
+    use tailpost_core::report::RecoveryAction;
 
     use super::*;
 
@@ -179,7 +174,7 @@ mod tests {
     fn the_error_for_no_usable_server_names_each_server_once_with_its_reason() {
         let tried = vec![tried("db1", refused()), tried("db2", MysqlError::ReadOnly)];
         assert_eq!(
-            MysqlError::NoServer { tried }.to_string(),
+            MysqlError::NoServer { tried }.diagnosis().line(),
             "none of the DSN's servers is a writable primary: cannot connect to db1:3306: connection refused; \
              db2:3306: the server is read-only (read_only or innodb_read_only is on), like a replica that has not been \
              promoted"

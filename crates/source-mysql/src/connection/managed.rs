@@ -60,6 +60,9 @@ pub(crate) fn remedy_for_short_retention(hosting: DatabaseHosting) -> String {
 
 #[cfg(test)]
 mod tests {
+
+    use tailpost_core::report::Failure;
+
     use super::*;
     use crate::MysqlError;
 
@@ -101,8 +104,8 @@ mod tests {
             let hosting = detect_hosting(&ServerVariables::from_pairs(&[mark]));
             let found = "MIXED".to_owned();
             for (remedy, expected) in [
-                (MysqlError::BinlogOff { hosting }.to_string(), binlog_on),
-                (MysqlError::BinlogFormat { found, hosting }.to_string(), setting),
+                (MysqlError::BinlogOff { hosting }.diagnosis().line(), binlog_on),
+                (MysqlError::BinlogFormat { found, hosting }.diagnosis().line(), setting),
                 (remedy_for_short_retention(hosting), retention),
             ] {
                 let is_refused = remedy.contains("SET GLOBAL") || remedy.contains("option file");

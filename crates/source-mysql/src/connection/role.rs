@@ -1,6 +1,7 @@
 //! Finds out whether a server applies the transactions of other servers, and whether that work has stopped.
 
 use tailpost_clients::mysql::client::MysqlClient;
+use tailpost_core::report::{Diagnosis, diagnosis};
 use tailpost_source::table_coverage::StoppedReplica;
 
 use super::server::ServerVariables;
@@ -92,28 +93,33 @@ impl ReplicationStatus {
     pub(crate) fn find_stopped_replica(&self, variables: &ServerVariables) -> Option<StoppedReplica> {
         let cause = self.describe_stopped_thread().filter(|_| !variables.accepts_writes())?;
         Some(StoppedReplica {
-            text: format!(
-                "replication has stopped on this read-only server: {cause}, so new events wait on the primary. Remedy: \
-                 look for the cause with SHOW REPLICA STATUS, and then run START REPLICA"
-            ),
+            text: diagnosis!(
+                "replication has stopped on this read-only server: {cause}, so new events wait on the primary"
+            )
+            .with_remedy("look for the cause with SHOW REPLICA STATUS, and then run START REPLICA"),
             state: variables.get("server_id").unwrap_or_default().to_owned(),
         })
     }
 
     /// For a server that accepts writes, but receives transactions that it cannot apply. It may be a replica without
     /// `read_only`, or the application may write to it.
-    pub(crate) fn failed_applier_warning(&self, variables: &ServerVariables) -> Option<String> {
+    pub(crate) fn failed_applier_warning(&self, variables: &ServerVariables) -> Option<Diagnosis> {
         let code = self.channels.iter().find_map(|channel| {
             match (thread_state(channel, "io"), thread_state(channel, "sql")) {
                 ((Some("Yes"), _), (Some("No"), code)) => code.filter(|_| variables.accepts_writes()),
                 _ => None,
             }
         })?;
-        Some(format!(
-            "replication has stopped on this server with error {code}. If the application writes to another server, new \
-             events wait there. Remedy: look for the cause with SHOW REPLICA STATUS. Set read_only on a replica, so that \
-             tailpost's alerts cover it"
-        ))
+        Some(
+            diagnosis!(
+                "replication has stopped on this server with error {code}. If the application writes to another \
+                 server, new events wait there"
+            )
+            .with_remedy(
+                "look for the cause with SHOW REPLICA STATUS. Set read_only on a replica, so that tailpost's alerts \
+                 cover it",
+            ),
+        )
     }
 }
 

@@ -416,6 +416,9 @@ pub(crate) fn quote_literal(text: &str) -> String {
 
 #[cfg(test)]
 mod tests {
+
+    use tailpost_core::report::Failure;
+
     use super::*;
 
     #[test]
@@ -431,7 +434,7 @@ mod tests {
             assert_eq!(flavor_from_version(version).unwrap(), expected, "{version}");
         }
         for version in ["5.7.44-log", "5.5.5-10.5.2-MariaDB", "", "MariaDB"] {
-            let error = flavor_from_version(version).unwrap_err().to_string();
+            let error = flavor_from_version(version).unwrap_err().diagnosis().line();
             assert!(error.contains(version) && error.contains("expected"), "{error}");
         }
     }
@@ -442,7 +445,7 @@ mod tests {
             ServerVariables::from_pairs(&[("log_bin", "ON"), ("binlog_storage_engine", engine)])
                 .require_file_based_binlog()
         };
-        let error = with("innodb").unwrap_err().to_string();
+        let error = with("innodb").unwrap_err().diagnosis().line();
         assert!(
             error.contains("`innodb`") && error.contains("unset binlog_storage_engine"),
             "{error}"

@@ -4,6 +4,7 @@ use tailpost_clients::hosting::DatabaseHosting;
 use tailpost_clients::mysql::MysqlClientError;
 use tailpost_config::MysqlHost;
 use tailpost_core::report::shell::quote_for_shell;
+use tailpost_core::report::{Failure, diagnosis};
 use tailpost_source::SourceError;
 use tailpost_source::contract::DatabaseDiscovery;
 use tailpost_source::discovery::{FoundTable, NEW_OUTBOX, NewOutbox, OutboxPlan, ServerSetup};
@@ -54,7 +55,7 @@ impl MysqlDiscovery {
         if grants.iter().flatten().flatten().any(is_on_database) {
             setup.other_steps.push(
                 "add --table or --new-outbox, because a grant on the database could hide the user's other grants"
-                    .to_owned(),
+                    .into(),
             );
             return Ok(());
         }
@@ -112,7 +113,7 @@ impl MysqlDiscovery {
         );
         let exists = self.list_tables().await?.iter().any(|table| table.name == NEW_OUTBOX);
         if exists {
-            setup.other_steps.push(format!(
+            setup.other_steps.push(diagnosis!(
                 "{name} exists already. To map its own columns, leave out --new-outbox"
             ));
         }
@@ -224,7 +225,7 @@ fn plan_binlog_setting_changes(variables: &ServerVariables) -> ServerSetup {
         variables
             .require_file_based_binlog()
             .err()
-            .map(|error| error.to_string()),
+            .map(|error| error.diagnosis()),
     );
     let mut require = |name, value, is_usable: fn(&str) -> bool| {
         if variables.get(name).is_none_or(is_usable) {
@@ -234,11 +235,11 @@ fn plan_binlog_setting_changes(variables: &ServerVariables) -> ServerSetup {
         if variables.hosting() == DatabaseHosting::SelfManaged {
             setup.add_to_script(&if_permitted(&change));
             setup.add_missing(change);
-            setup.other_steps.push(format!(
+            setup.other_steps.push(diagnosis!(
                 "also put {name} = {value} into the server's option file, and let the application reconnect"
             ));
         } else {
-            setup.other_steps.push(change);
+            setup.other_steps.push(change.into());
         }
     };
     require("binlog_format", "'ROW'", |format| format == "ROW");
@@ -265,6 +266,6 @@ mod tests {
             ["-- As an administrator\nSET GLOBAL binlog_format = 'ROW'"]
         );
         let managed = plan("/rdsdbbin/mysql");
-        assert!(managed.statements.is_empty() && managed.other_steps[0].contains("parameter group"));
+        assert!(managed.statements.is_empty() && managed.other_steps[0].line().contains("parameter group"));
     }
 }

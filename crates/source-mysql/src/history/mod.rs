@@ -26,6 +26,7 @@ pub(crate) use resolver::ColumnNameResolver;
 use tailpost_binlog::rows::TableMap;
 use tailpost_core::event::UnreadableReason;
 use tailpost_core::position::{BinlogCoordinates, DescribedColumn, KeptTable};
+use tailpost_core::report::diagnosis;
 pub(crate) use tracker::{InitialTableDefinition, SchemaTracker};
 
 /// A table description (table map) without column names, and its position in the binlog.
@@ -71,11 +72,11 @@ impl ResolvedColumns {
             || "the table's columns".to_owned(),
             |names| format!("the columns `{}`", names.join("`, `")),
         );
-        let reason = format!(
-            "{which} cannot be told apart, because the binlog has no column names and {cause}; `tailpost check` \
-             prints a `start` position that skips such rows, and binlog_row_metadata=FULL prevents this error for \
-             new rows"
-        );
+        let reason = diagnosis!("{which} cannot be told apart, because the binlog has no column names and {cause}")
+            .with_remedy(
+                "skip such rows with the `start` position that `tailpost check` prints, and set \
+                 binlog_row_metadata=FULL for new rows",
+            );
         let numbered = columns
             .into_iter()
             .zip(1..)
@@ -88,6 +89,7 @@ impl ResolvedColumns {
             unreadable_reason: Some(UnreadableReason {
                 columns: uncertain,
                 reason,
+                is_layout_mismatch: false,
             }),
         }
     }

@@ -2,12 +2,9 @@
 
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
-
 use tailpost_core::event::UnreadableReason;
 use tailpost_core::position::{BinlogCoordinates, CheckpointTables, KeptTable, LogCoordinates, TableId};
-use tailpost_core::report::error_text::error_chain;
-use tailpost_source::RecoveryAction;
-use tailpost_source::select::ChangeSelector;
+use tailpost_core::report::{Failure, RecoveryAction, log_failure};
 
 use super::choose_columns::{LaterTableChanges, choose_tracked_or_inferred_columns};
 use super::log_reader::LogReader;
@@ -18,6 +15,7 @@ use super::{MapWithoutColumnNames, ResolvedColumns, apply_ddl};
 use crate::connection::endpoint::MysqlEndpoint;
 use crate::error::MysqlError;
 use crate::sql::ddl::Ddl;
+use tailpost_source::select::ChangeSelector;
 
 /// Finds column names for the table maps of one stream, which must come in binlog order. Caches its binlog scans for
 /// the next map.
@@ -202,7 +200,11 @@ impl ColumnNameResolver {
                     .for_each(|(_, ddl)| apply_ddl::apply_ddl(&mut tables, ddl)),
                 // The binlog file was purged in the meantime, or was written under another `gtid_mode`.
                 Err(error) if error.recovery_action() == RecoveryAction::Halt => {
-                    tracing::debug!(error = %error_chain(&error), "cannot search an old binlog file for DDL statements");
+                    log_failure!(
+                        debug,
+                        error = error,
+                        "cannot search an old binlog file for DDL statements"
+                    );
                     tables.clear();
                 }
                 Err(error) => return Err(error),

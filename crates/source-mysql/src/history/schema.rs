@@ -6,6 +6,7 @@ use tailpost_binlog::rows::{DescribedColumn, DescribedTable};
 use tailpost_clients::mysql::MysqlClientError;
 use tailpost_clients::mysql::client::MysqlClient;
 use tailpost_core::position::{BinlogCoordinates, KeptTable, LogCoordinates};
+use tailpost_core::report::Failure;
 
 use crate::assemble::tables::TableLookupResult;
 use crate::connection::catalog::{CatalogQuery, open_tables};

@@ -4,6 +4,7 @@
 use jiff::Timestamp;
 use tailpost_clients::mysql::MysqlClientError;
 use tailpost_clients::mysql::client::MysqlClient;
+use tailpost_core::report::{ACCOUNT, Diagnosis, diagnosis};
 use tailpost_source::channel::horizons::OpenTransactions;
 
 use crate::connection::role::{ReplicationRole, ReplicationStatus};
@@ -24,21 +25,25 @@ pub(crate) enum TransactionList {
     /// The server gave an old list, or an error that may pass.
     Unknown,
     /// No list of this server shows which rows were read, for this reason.
-    Useless(&'static str),
+    Useless(Diagnosis),
 }
 
 pub(crate) async fn query_open_transactions(client: &mut MysqlClient) -> Result<TransactionList, MysqlError> {
     // A replicated row has the time of its origin, and may arrive much later.
     if ReplicationStatus::query(client).await?.role() != ReplicationRole::Origin {
-        return Ok(TransactionList::Useless("the server can get rows from another server"));
+        return Ok(TransactionList::Useless(
+            "the server can get rows from another server".into(),
+        ));
     }
     let listed = query_in_own_transaction(client).await;
     client.query(ACTION, "COMMIT AND NO CHAIN NO RELEASE").await?;
     match listed {
         Err(MysqlError::Client(MysqlClientError::Server { source, .. })) => Ok(match source.code {
             PRIVILEGE_MISSING => TransactionList::Useless(
-                "tailpost cannot see the open transactions. Remedy: run GRANT PROCESS ON *.* to the DSN's user (this shows it \
-                 the statements of all sessions), and restart tailpost",
+                diagnosis!("tailpost cannot see the open transactions").with_remedy(format!(
+                    "run GRANT PROCESS ON *.* TO {ACCOUNT} (this shows it the statements of all sessions), and \
+                     restart tailpost"
+                )),
             ),
             _ => TransactionList::Unknown,
         }),

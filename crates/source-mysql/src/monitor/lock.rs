@@ -5,19 +5,17 @@
 //! To prevent this, a batch goes to the relay only if the last check of the lock is so recent that the lock cannot have
 //! expired.
 
+use crate::connection::server::quote_literal;
+use crate::error::MysqlError;
+use sha2::{Digest, Sha256};
 use std::collections::BTreeSet;
 use std::time::Duration;
-
-use sha2::{Digest, Sha256};
 use tailpost_clients::mysql::MysqlClientError;
 use tailpost_clients::mysql::client::MysqlClient;
-use tailpost_core::report::error_text::error_chain;
+use tailpost_core::report::{Diagnosis, Failure};
 use tailpost_source::OwnershipError;
 use tailpost_source::ownership::{IdentityLocks, LockHolder, PipelineIdentity, RECHECK_DELAY};
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval, sleep, timeout};
-
-use crate::connection::server::quote_literal;
-use crate::error::MysqlError;
 
 /// The server closes the lock's connection after this much time without a request.
 const LOCK_IDLE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -243,7 +241,7 @@ impl HeldLock {
     pub(crate) async fn wait_until_check_due(&mut self) -> Result<(), MysqlError> {
         tokio::select! {
             biased; // notice a closed connection before querying it
-            error = self.client.wait_for_disconnect() => Err(lock_lost_error(error_chain(&error))),
+            error = self.client.wait_for_disconnect() => Err(lock_lost_error(error.diagnosis())),
             _ = self.timer.tick() => Ok(()),
         }
     }
@@ -259,11 +257,9 @@ impl HeldLock {
                 self.seen = seen;
                 Ok(seen)
             }
-            Ok(Ok(false)) => Err(lock_lost_error(
-                "the server gave the lock to another connection".to_owned(),
-            )),
-            Ok(Err(error)) => Err(lock_lost_error(error_chain(&error))),
-            Err(_) => Err(lock_lost_error(server_timeout_message())),
+            Ok(Ok(false)) => Err(lock_lost_error("the server gave the lock to another connection".into())),
+            Ok(Err(error)) => Err(lock_lost_error(error.diagnosis())),
+            Err(_) => Err(lock_lost_error(server_timeout_message().into())),
         }
     }
 
@@ -308,7 +304,7 @@ fn add_remedy_if_lock_denied(error: impl Into<MysqlError>) -> MysqlError {
     }
 }
 
-fn lock_lost_error(reason: String) -> MysqlError {
+fn lock_lost_error(reason: Diagnosis) -> MysqlError {
     MysqlError::LockLost { reason }
 }
 
@@ -318,10 +314,9 @@ pub(crate) fn server_timeout_message() -> String {
 
 #[cfg(test)]
 mod tests {
-    use tailpost_clients::mysql::packet::MysqlServerError;
-    use tailpost_source::RecoveryAction;
-
     use super::*;
+    use tailpost_clients::mysql::packet::MysqlServerError;
+    use tailpost_core::report::RecoveryAction;
 
     /// These servers cannot be started in the tests; the errors are those that their users report.
     #[test]
@@ -346,7 +341,7 @@ mod tests {
             ),
         ] {
             let error = denied(code, message);
-            assert!(error.to_string().contains(remedy), "{error}");
+            assert!(error.diagnosis().line().contains(remedy), "{error}");
             assert_eq!(error.recovery_action(), RecoveryAction::Halt);
         }
         assert_eq!(

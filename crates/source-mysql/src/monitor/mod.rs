@@ -7,27 +7,25 @@ pub(crate) mod horizon;
 pub(crate) mod lock;
 pub(crate) mod outbox_size;
 
-use std::time::Duration;
-
+use super::assemble::GtidSwitch;
+use super::connection::server::{ServerVariables, parse_first_row_cell, query_binlog_files};
+use super::error::MysqlError;
+use super::stream::progress::ReportedBinlogEnd;
+use super::stream::semi_sync::{self, SemiSyncWaitPoint};
 use horizon::TransactionList;
 use lock::{HeldLock, LockVerifiedAt};
+use std::time::Duration;
 use tailpost_clients::mysql::MysqlClientError;
 use tailpost_clients::mysql::client::MysqlClient;
 use tailpost_core::batch::LogBatch;
 use tailpost_core::position::{BinlogCoordinates, LogCoordinates};
-use tailpost_core::report::error_text::error_chain;
+use tailpost_core::report::{Diagnosis, Failure};
 use tailpost_core::status::{RetainedLog, SourceStatus};
 use tailpost_source::BatchSender;
 use tailpost_source::channel::horizons::{HorizonWatch, OpenTransactions};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
-
-use super::assemble::GtidSwitch;
-use super::connection::server::{ServerVariables, parse_first_row_cell, query_binlog_files};
-use super::error::MysqlError;
-use super::stream::progress::ReportedBinlogEnd;
-use super::stream::semi_sync::{self, SemiSyncWaitPoint};
 
 /// The monitor queries the end of the binlog once per this number of lock checks.
 const LOOKS_PER_LISTING: u32 = 2;
@@ -45,7 +43,7 @@ struct MysqlObservation {
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum LockState {
     Held(LockVerifiedAt),
-    Lost { reason: String },
+    Lost { reason: Diagnosis },
 }
 
 /// Polls the server and publishes its observations to the binlog stream.
@@ -110,14 +108,14 @@ impl MysqlMonitor {
     }
 
     /// Polls the server until the lock is lost, and returns the reason for the loss.
-    async fn poll_until_lock_lost(&mut self) -> String {
+    async fn poll_until_lock_lost(&mut self) -> Diagnosis {
         let mut looks = 0_u32;
         loop {
             match self.verify_lock_and_poll_server(looks).await {
                 Ok(()) => looks = looks.wrapping_add(1),
-                Err(MysqlError::LockLost { reason }) => return reason,
+                Err(MysqlError::LockLost { reason }) => return reason.into(),
                 // After a failed statement the connection is given up, so its lock is lost too.
-                Err(error) => return error_chain(&error),
+                Err(error) => return error.diagnosis(),
             }
         }
     }
@@ -261,7 +259,7 @@ impl LockStatusView {
         let reason = match &self.0.borrow().lock {
             LockState::Lost { reason } => reason.clone(),
             LockState::Held(seen) if self.0.has_changed().is_ok() => return Ok(seen.is_fresh()),
-            LockState::Held(_) => "the task that monitors the lock has ended".to_owned(),
+            LockState::Held(_) => "the task that monitors the lock has ended".into(),
         };
         Err(MysqlError::LockLost { reason })
     }
@@ -276,14 +274,12 @@ impl LockStatusView {
 
 #[cfg(test)]
 mod tests {
+    use super::*;
     use std::time::Duration;
-
     use tailpost_core::position::{ByFile, MysqlBase, MysqlPosition, Position, ServerIdentity};
     use tailpost_core::skip::SkipCounts;
     use tokio::sync::mpsc;
     use tokio::time::advance;
-
-    use super::*;
 
     fn seen_now() -> (watch::Sender<MysqlObservation>, MonitorHandle) {
         let (sender, observations) = watch::channel(MysqlObservation {
@@ -302,7 +298,7 @@ mod tests {
 
     fn lost(sender: &watch::Sender<MysqlObservation>) {
         let reason = "gone".to_owned();
-        sender.send_modify(|observed| observed.lock = LockState::Lost { reason });
+        sender.send_modify(|observed| observed.lock = LockState::Lost { reason: reason.into() });
     }
 
     fn batch() -> Option<LogBatch> {
@@ -341,7 +337,7 @@ mod tests {
         look(&sender);
         assert!(lock.is_certainly_held().unwrap());
         lost(&sender);
-        let error = lock.is_certainly_held().unwrap_err().to_string();
+        let error = lock.is_certainly_held().unwrap_err().diagnosis().line();
         assert!(error.contains("was lost: gone"), "{error}");
     }
 
@@ -354,7 +350,8 @@ mod tests {
             .clone_lock_status_view()
             .is_certainly_held()
             .unwrap_err()
-            .to_string();
+            .diagnosis()
+            .line();
         assert!(error.contains("was lost"), "{error}");
     }
 

@@ -4,16 +4,6 @@ mod retention;
 mod start;
 mod tables;
 
-use tailpost_clients::mysql::MysqlClientError;
-use tailpost_clients::mysql::client::MysqlClient;
-use tailpost_config as config;
-use tailpost_config::MysqlHost;
-use tailpost_core::report::error_text::error_chain;
-use tailpost_core::report::finding::Finding;
-use tailpost_core::row::NameCase;
-use tailpost_source::contract::FirstStart;
-use tailpost_source::{PipelineIdentity, PositionOrTraces};
-
 use super::connection::endpoint::MysqlEndpoint;
 use super::connection::managed;
 use super::connection::server::{Flavor, LogGtids, MysqlServerInfo, ServerVariables};
@@ -24,6 +14,15 @@ use super::start::ownership::BinlogOwnershipCheck;
 use super::start::session::{is_full_row_image, register_as_replica};
 use super::stream::semi_sync::SemiSyncWaitPoint;
 use crate::MysqlSource;
+use tailpost_clients::mysql::MysqlClientError;
+use tailpost_clients::mysql::client::MysqlClient;
+use tailpost_config as config;
+use tailpost_config::MysqlHost;
+use tailpost_core::report::finding::Finding;
+use tailpost_core::report::{ACCOUNT, Failure, diagnosis};
+use tailpost_core::row::NameCase;
+use tailpost_source::contract::FirstStart;
+use tailpost_source::{PipelineIdentity, PositionOrTraces};
 
 /// The server's error codes.
 const DATABASE_DENIED: u16 = 1044;
@@ -52,11 +51,14 @@ pub(crate) async fn check_mysql_setup(
             (_, [host]) => host.to_string(),
             _ => "servers".to_owned(),
         };
-        let mut finding = Finding::bad(subject, error_chain(&error));
+        let mut finding = Finding::bad(subject, error.diagnosis());
         if let MysqlError::Client(MysqlClientError::Server { source, .. }) = &error
             && matches!(source.code, DATABASE_DENIED | PRIVILEGE_MISSING)
         {
-            finding.diagnosis.remedy = Some(remedy_listing_all_grants(config, source.code));
+            finding.diagnosis = finding
+                .diagnosis
+                .without_remedies()
+                .with_remedy(remedy_listing_all_grants(config, source.code));
         }
         findings.push(finding);
     }
@@ -74,7 +76,9 @@ fn remedy_listing_all_grants(config: &config::MysqlSourceConfig, code: u16) -> S
             "correct the database's name in `tables` or in the DSN: the pipeline selects no table of `{database}`"
         );
     }
-    let mut grants = vec!["GRANT REPLICATION SLAVE, REPLICATION CLIENT ON *.* to the DSN's user".to_owned()];
+    let mut grants = vec![format!(
+        "GRANT REPLICATION SLAVE, REPLICATION CLIENT ON *.* TO {ACCOUNT}"
+    )];
     grants.extend(patterns().map(|pattern| build_grant_select_sql(pattern, &config.dsn)));
     grants.dedup();
     let first = match code {
@@ -107,7 +111,7 @@ async fn connect_and_run_setup_checks(
     check_failover_servers(config, &endpoint, findings).await?;
     check_replication_privilege(config, &endpoint, findings).await;
     if let Err(error) = PipelineLock::check_named_locks_allowed(&mut client).await {
-        findings.push(Finding::bad("lock", error_chain(&error)));
+        findings.push(Finding::bad("lock", error.diagnosis()));
     }
     findings.extend(check_server_id_conflict(&mut client, config, identity, facts.flavor).await);
     check_binlog_format(config, &facts, findings);
@@ -165,7 +169,7 @@ async fn check_failover_servers(
         };
         let subject = format!("fail-over server {}", other.host());
         findings.push(match asked.await {
-            Err(error) => Finding::warning(subject, error_chain(&error)),
+            Err(error) => Finding::warning(subject, error.diagnosis()),
             Ok((true, facts)) => Finding::warning(
                 subject,
                 format!(
@@ -176,16 +180,19 @@ async fn check_failover_servers(
             ),
             Ok((false, facts)) if facts.gtids == LogGtids::Off => Finding::warning(
                 subject,
-                "the pipeline cannot fail over to this server without gtid_mode = ON. Remedy: set gtid_mode = ON on \
-                 all servers",
+                diagnosis!("the pipeline cannot fail over to this server without gtid_mode = ON")
+                    .with_remedy("set gtid_mode = ON on all servers"),
             ),
             Ok((false, facts)) if !facts.variables.logs_replicated_changes() => Finding::warning(
                 subject,
-                format!(
+                diagnosis!(
                     "log_replica_updates (log_slave_updates) is off, so this server's binlog lacks the changes that \
-                     it replicates. Remedy: {}",
-                    managed::remedy_for_change_needing_restart(facts.variables.hosting(), "turn that setting on")
-                ),
+                     it replicates"
+                )
+                .with_remedy(managed::remedy_for_change_needing_restart(
+                    facts.variables.hosting(),
+                    "turn that setting on",
+                )),
             ),
             Ok((false, _)) => Finding::good(
                 subject,
@@ -209,7 +216,7 @@ async fn check_replication_privilege(
     };
     findings.push(match tried.await {
         Ok(()) => Finding::good("replication", format!("allowed, as server_id {}", config.server_id)),
-        Err(error) => Finding::bad("replication", error_chain(&error)),
+        Err(error) => Finding::bad("replication", error.diagnosis()),
     });
 }
 
@@ -246,11 +253,14 @@ async fn check_server_id_conflict(
     }
     Some(Finding::warning(
         "server_id",
-        format!(
+        diagnosis!(
             "{wanted} is also the server_id of a connected replica (which reports the host `{}`), and the server \
-             disconnects one of two replicas with the same id; expected a unique id. Remedy: set another `server_id` \
-             in spec.source.config. If this pipeline has just stopped, it is its own connection: check again in a minute",
+             disconnects one of two replicas with the same id; expected a unique id",
             cell(&found, 1)
+        )
+        .with_remedy(
+            "set another `server_id` in spec.source.config. If this pipeline has just stopped, it is its own \
+             connection: check again in a minute",
         ),
     ))
 }
@@ -267,7 +277,7 @@ fn check_binlog_format(config: &config::MysqlSourceConfig, facts: &MysqlServerIn
                 found: found.to_owned(),
                 hosting,
             }
-            .to_string(),
+            .diagnosis(),
         ),
     });
     findings.push(match setting("binlog_row_image") {
@@ -275,11 +285,11 @@ fn check_binlog_format(config: &config::MysqlSourceConfig, facts: &MysqlServerIn
         found if is_full_row_image(found) => Finding::good("binlog_row_image", found),
         found if config.outbox.is_empty() => Finding::warning(
             "binlog_row_image",
-            format!(
+            diagnosis!(
                 "{found}: the records lack the columns that an INSERT leaves at their default, and the columns that \
-                 an UPDATE does not change. Remedy: {}",
-                set("binlog_row_image", "'FULL'")
-            ),
+                 an UPDATE does not change"
+            )
+            .with_remedy(set("binlog_row_image", "'FULL'")),
         ),
         found => Finding::bad(
             "binlog_row_image",
@@ -287,7 +297,7 @@ fn check_binlog_format(config: &config::MysqlSourceConfig, facts: &MysqlServerIn
                 found: found.to_owned(),
                 hosting,
             }
-            .to_string(),
+            .diagnosis(),
         ),
     });
     findings.push(match setting("binlog_row_metadata") {
@@ -303,11 +313,11 @@ fn check_binlog_format(config: &config::MysqlSourceConfig, facts: &MysqlServerIn
         ),
     });
     if setting("binlog_row_value_options").contains("PARTIAL_JSON") {
-        let text = format!(
+        let text = diagnosis!(
             "PARTIAL_JSON: an UPDATE that changes a part of a JSON document in an ordinary table (JSON_SET, \
-             JSON_REPLACE, JSON_REMOVE) halts the pipeline. Remedy: {}",
-            set("binlog_row_value_options", "''")
-        );
+             JSON_REPLACE, JSON_REMOVE) halts the pipeline"
+        )
+        .with_remedy(set("binlog_row_value_options", "''"));
         findings.push(if config.tables.is_empty() {
             Finding::warning("binlog_row_value_options", text)
         } else {
@@ -336,10 +346,11 @@ fn check_rows_event_fragment_size(variables: &ServerVariables) -> Option<Finding
         .ok()
         .filter(|bytes| *bytes < DEFAULT)?;
     let remedy = managed::remedy_for_global_variable(variables.hosting(), SETTING, &DEFAULT.to_string());
-    let text = format!(
+    let text = diagnosis!(
         "{bytes}: the server splits rows above this size into fragments, and a fragment from any table halts the \
-         pipeline. Remedy: {remedy}"
-    );
+         pipeline"
+    )
+    .with_remedy(remedy);
     Some(Finding::warning(SETTING, text))
 }
 
@@ -349,20 +360,19 @@ fn check_gtids_and_server_id(config: &config::MysqlSourceConfig, facts: &MysqlSe
         (LogGtids::Mariadb { newest, .. }, _) => Finding::good("GTIDs", format!("the newest is {newest}")),
         (LogGtids::Off, mode) => Finding::warning(
             "gtid_mode",
-            format!(
-                "{}: positions are offsets in this server's binlog files, so the pipeline cannot fail over to \
-                 another server, and cannot start beyond 4 GiB in a file. Remedy: set gtid_mode = ON",
+            diagnosis!(
+                "{}: positions are offsets in this server's binlog files, so the pipeline cannot fail over to another \
+                 server, and cannot start beyond 4 GiB in a file",
                 mode.unwrap_or("OFF")
-            ),
+            )
+            .with_remedy("set gtid_mode = ON"),
         ),
     });
     if facts.identity.id == config.server_id {
         findings.push(Finding::bad(
             "server_id",
-            format!(
-                "{} is the database server's own id. Remedy: set another `server_id` in spec.source.config",
-                config.server_id
-            ),
+            diagnosis!("{} is the database server's own id", config.server_id)
+                .with_remedy("set another `server_id` in spec.source.config"),
         ));
     }
 }
@@ -380,9 +390,11 @@ fn check_crash_durability_settings(facts: &MysqlServerInfo, findings: &mut Vec<F
         } else {
             Finding::warning(
                 SEMI_SYNC,
-                "the server does not show which transactions wait for a replica, so an event can be published just \
-                 before a replica has its transaction. Remedy: use the wait point AFTER_SYNC, and on MySQL set \
-                 gtid_mode = ON",
+                diagnosis!(
+                    "the server does not show which transactions wait for a replica, so an event can be published \
+                     just before a replica has its transaction"
+                )
+                .with_remedy("use the wait point AFTER_SYNC, and on MySQL set gtid_mode = ON"),
             )
         }
     }));
@@ -390,11 +402,12 @@ fn check_crash_durability_settings(facts: &MysqlServerInfo, findings: &mut Vec<F
         Some("1") => Finding::good("sync_binlog", "1"),
         found => Finding::warning(
             "sync_binlog",
-            format!(
+            diagnosis!(
                 "{}: if the server's machine crashes, the binlog can lose transactions whose events were published, \
-                 and new transactions can reuse their GTIDs. Remedy: set sync_binlog = 1",
+                 and new transactions can reuse their GTIDs",
                 found.unwrap_or("unknown")
-            ),
+            )
+            .with_remedy("set sync_binlog = 1"),
         ),
     });
 }

@@ -4,6 +4,7 @@ use tailpost_clients::hosting::DatabaseHosting;
 use tailpost_clients::mysql::MysqlClientError;
 use tailpost_clients::mysql::client::MysqlClient;
 use tailpost_core::report::finding::Finding;
+use tailpost_core::report::{Failure, diagnosis};
 
 use crate::connection::managed::SET_RDS_RETENTION;
 use crate::connection::server::ServerVariables;
@@ -29,7 +30,7 @@ pub(super) async fn check_binlog_retention(
 async fn check_rds_retention(client: &mut MysqlClient) -> Result<Finding, MysqlError> {
     const SUBJECT: &str = "binlog retention hours";
     let statement = format!("SELECT value FROM mysql.rds_configuration WHERE name = '{SUBJECT}'");
-    let warning = |text: &str| Finding::warning(SUBJECT, format!("{text}. Remedy: {SET_RDS_RETENTION}"));
+    let warning = |text: &str| Finding::warning(SUBJECT, diagnosis!("{text}").with_remedy(SET_RDS_RETENTION));
     let rows = match client.query("read the binlog retention setting", &statement).await {
         Err(MysqlClientError::Server { source, .. }) if !source.is_transient() => {
             return Ok(warning(
@@ -66,23 +67,27 @@ fn check_retention_settings(variables: &ServerVariables) -> Vec<Finding> {
     let mut findings = vec![match variables.get(AUTO_PURGE) {
         Some("OFF") => Finding::warning(
             AUTO_PURGE,
-            "OFF: the server never removes expired binlog files. Remedy: purge them yourself, or set this variable to \
-             ON",
+            diagnosis!("OFF: the server never removes expired binlog files")
+                .with_remedy("purge them yourself, or set this variable to ON"),
         ),
         _ if seconds.is_none() && variables.hosting() == DatabaseHosting::Azure => Finding::warning(
             "binlog_expire_logs_seconds",
-            "0: Azure removes a binlog file as soon as nothing reads it, so events are lost while tailpost is \
-             stopped. Remedy: set a time that is longer than any outage in the server parameters",
+            diagnosis!(
+                "0: Azure removes a binlog file as soon as nothing reads it, so events are lost while tailpost is \
+                 stopped"
+            )
+            .with_remedy("set a time that is longer than any outage in the server parameters"),
         ),
         _ => check_binlog_expiry_time(seconds, size.is_some()),
     }];
     findings.extend(size.map(|(name, bytes)| {
         Finding::warning(
             name,
-            format!(
+            diagnosis!(
                 "{bytes:.0}: events are lost if the server writes more than this number of bytes to the binlog while \
-         tailpost is stopped. Remedy: set a size that is large enough for any outage"
-            ),
+                 tailpost is stopped"
+            )
+            .with_remedy("set a size that is large enough for any outage"),
         )
     }));
     findings.extend(positive(READERS).map(|count| {
@@ -104,16 +109,13 @@ fn check_binlog_expiry_time(seconds: Option<f64>, has_size_limit: bool) -> Findi
         ),
         None => Finding::warning(
             SUBJECT,
-            format!(
-                "0: the server never removes binlog files automatically, so its disk will fill up. Remedy: {REMEDY}"
-            ),
+            diagnosis!("0: the server never removes binlog files automatically, so its disk will fill up")
+                .with_remedy(REMEDY),
         ),
         Some(seconds) if seconds < DAY_SECONDS => Finding::warning(
             SUBJECT,
-            format!(
-                "{seconds:.0}: events are lost if tailpost is stopped for longer than this number of seconds. Remedy: \
-                 {REMEDY}"
-            ),
+            diagnosis!("{seconds:.0}: events are lost if tailpost is stopped for longer than this number of seconds")
+                .with_remedy(REMEDY),
         ),
         Some(seconds) => Finding::good(SUBJECT, format!("{seconds:.0}")),
     }

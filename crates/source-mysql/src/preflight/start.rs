@@ -5,8 +5,9 @@ use tailpost_config as config;
 use tailpost_config::MysqlStart;
 use tailpost_core::position::LogPosition;
 use tailpost_core::report::finding::Finding;
+use tailpost_core::report::{Failure, RecoveryAction, diagnosis};
 use tailpost_source::ownership::EarlierRun;
-use tailpost_source::{PositionOrTraces, RecoveryAction, RecoveryOverride};
+use tailpost_source::{PositionOrTraces, RecoveryOverride};
 
 use crate::connection::server::MysqlServerInfo;
 use crate::error::MysqlError;
@@ -41,9 +42,10 @@ pub(super) async fn check_start_position(
     {
         match error.recovery_action() {
             RecoveryAction::Halt => return Err(error),
-            RecoveryAction::WaitForReader => findings.push(Finding::warning("lock", error.to_string())),
+            RecoveryAction::WaitForReader => findings.push(Finding::warning("lock", error.diagnosis())),
             _ if from.is_none() => {
-                let text = "none, but another instance of this pipeline is running. Remedy: give both one checkpoint on a server";
+                let text = diagnosis!("none, but another instance of this pipeline is running")
+                    .with_remedy("give both one checkpoint on a server");
                 findings.push(Finding::warning("checkpoint", text));
                 return Ok(());
             }

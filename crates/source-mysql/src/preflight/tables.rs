@@ -1,21 +1,5 @@
 //! The findings of `tailpost check` about the selected tables and their rows in the binlog.
 
-use std::time::Duration;
-
-use tailpost_clients::mysql::MysqlClientError;
-use tailpost_clients::mysql::client::MysqlClient;
-use tailpost_config as config;
-use tailpost_config::MysqlStart;
-use tailpost_config::pipeline::EventIdField;
-use tailpost_core::event::SelectedAs;
-use tailpost_core::report::diagnosis::Diagnosis;
-use tailpost_core::report::error_text::error_chain;
-use tailpost_core::report::finding::{Finding, FindingLevel};
-use tailpost_source::contract::FirstStart;
-use tailpost_source::progress::table_progress::with_progress;
-use tailpost_source::select::ChangeSelector;
-use tokio::time::timeout;
-
 use crate::connection::endpoint::MysqlEndpoint;
 use crate::connection::server::MysqlServerInfo;
 use crate::error::MysqlError;
@@ -27,6 +11,19 @@ use crate::monitor::{auto_increment, coverage};
 use crate::sql::ddl::split_schema_and_table;
 use crate::start::binlog_mismatch::next_transaction;
 use crate::start::given_position::resolve_start_position;
+use std::time::Duration;
+use tailpost_clients::mysql::MysqlClientError;
+use tailpost_clients::mysql::client::MysqlClient;
+use tailpost_config as config;
+use tailpost_config::MysqlStart;
+use tailpost_config::pipeline::EventIdField;
+use tailpost_core::event::SelectedAs;
+use tailpost_core::report::finding::{Finding, FindingLevel};
+use tailpost_core::report::{Failure, diagnosis};
+use tailpost_source::contract::FirstStart;
+use tailpost_source::progress::table_progress::with_progress;
+use tailpost_source::select::ChangeSelector;
+use tokio::time::timeout;
 
 /// Maximum time that `tailpost check` spends reading the binlog.
 const PREVIEW_TIMEOUT: Duration = Duration::from_secs(120);
@@ -60,8 +57,11 @@ pub(super) async fn check_table_selection(
     }
     for table in with_progress("checking the foreign keys", &tables) {
         if table.selection == Some(SelectedAs::Table) && has_cascading_foreign_key(client, &table.full_name()).await? {
-            let text = "this server does not write changes by a foreign key's CASCADE or SET NULL to its binlog, so they \
-                 are not published. Remedy: let the application change those rows itself";
+            let text = diagnosis!(
+                "this server does not write changes by a foreign key's CASCADE or SET NULL to its binlog, so they are \
+                 not published"
+            )
+            .with_remedy("let the application change those rows itself");
             findings.push(Finding::warning(format!("table {}", table.full_name()), text));
         }
     }
@@ -106,7 +106,7 @@ pub(super) async fn check_rows_with_unknown_columns(
         Ok(Err(error)) => {
             return Ok(vec![Finding::warning(
                 SUBJECT,
-                format!("a start without a checkpoint would fail: {}", error_chain(&error)),
+                diagnosis!("a start without a checkpoint would fail: {error}"),
             )]);
         }
         Ok(Ok(None)) | Err(_) => {
@@ -142,18 +142,16 @@ pub(super) async fn check_rows_with_unknown_columns(
     let findings = invalid.into_iter().map(|(verdict, rows)| Finding {
         verdict,
         subject: SUBJECT.to_owned(),
-        diagnosis: Diagnosis::from_message(format!(
-            "rows of `{}` from {} on would be invalid events at a start without a checkpoint: {}. Remedy: skip them \
-             and all earlier rows with `start: {{file: {}, pos: {}}}`, or set `errors.invalid` to dead_letter",
+        diagnosis: diagnosis!(
+            "rows of `{}` from {} on would be invalid events at a start without a checkpoint: {}",
             rows.table,
             rows.from,
-            Diagnosis::from_message(&rows.unreadable_reason.reason)
-                .cause
-                .split(';')
-                .next()
-                .unwrap_or_default(),
-            behind.file,
-            behind.pos
+            rows.unreadable_reason.reason.cause()
+        )
+        .with_remedy(format!(
+            "skip them and all earlier rows with `start: {{file: {}, pos: {}}}`, or set `errors.invalid` to \
+             dead_letter",
+            behind.file, behind.pos
         )),
     });
     Ok(findings.collect())
@@ -196,10 +194,8 @@ async fn check_id_auto_increment_restart(
             ),
             EventIdField::Named(_) | EventIdField::Joined { .. } | EventIdField::None => Finding::warning(
                 subject,
-                format!(
-                    "{found}, so different events get the same id unless the application sets it. Remedy: write \
-                     `columns: {{event_id: null}}` in the outbox processor"
-                ),
+                diagnosis!("{found}, so different events get the same id unless the application sets it")
+                    .with_remedy(format!("write `columns: {{event_id: null}}` in the outbox processor")),
             ),
         }
     }))

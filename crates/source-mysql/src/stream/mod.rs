@@ -25,6 +25,7 @@ use tailpost_clients::transport::Transport;
 use tailpost_config as config;
 use tailpost_core::batch::LogBatch;
 use tailpost_core::position::{BinlogCoordinates, MysqlPosition};
+use tailpost_core::report::{Diagnosis, Failure, diagnosis, log_failure};
 use tailpost_source::channel::read_ahead::SMALL_READ;
 use tailpost_source::select::ChangeSelector;
 use tailpost_source::{LogChannel, TableCoverageReport};
@@ -120,10 +121,11 @@ pub(crate) struct BinlogStreamOptions {
     /// The stream's start position. Error messages use it, together with the server's `oldest` position at that time.
     pub(crate) from: MysqlPosition,
     pub(crate) oldest: BinlogCoordinates,
-    pub(crate) gap: Option<String>,
+    pub(crate) gap: Option<Diagnosis>,
     /// The server's address and version, for log messages.
     pub(crate) server: String,
     pub(crate) connection: u32,
+    pub(crate) start_message: &'static str,
 }
 
 impl BinlogStreamOptions {
@@ -134,11 +136,12 @@ impl BinlogStreamOptions {
             position = %self.from,
             server_id = self.config.server_id,
             connection = self.connection,
-            "streaming"
+            "{}",
+            self.start_message
         );
         if let Some(gap) = &self.gap {
             tracing::warn!(
-                gap,
+                gap = gap.cause(),
                 position = %self.from,
                 "a gap was accepted by the operator; events before this position may be missing"
             );
@@ -343,11 +346,13 @@ impl BinlogStream {
                 }
             }
             if since.elapsed() >= SLOW_COMMIT_THRESHOLD {
-                let reason = "a transaction waits for a semi-synchronous replica, so its events cannot be published yet. Remedy: \
-                     bring that replica back online";
+                let reason = diagnosis!(
+                    "a transaction waits for a semi-synchronous replica, so its events cannot be published yet"
+                )
+                .with_remedy("bring that replica back online");
                 self.troubled = true;
                 if log.source_status.set_stall_reason(Some(reason.to_owned())) {
-                    tracing::warn!("{reason}");
+                    log_failure!(warn, reason);
                 }
             }
             let has_gtids = !self.assembler.uses_file_position();
@@ -388,7 +393,7 @@ impl BinlogStream {
                 waited,
             };
             // A reconnect may not help, so keep the problem in the pipeline's status until reading advances.
-            log.source_status.set_stall_reason(Some(error.to_string()));
+            log.source_status.set_stall_reason(Some(error.diagnosis()));
             return Err(error);
         }
         if self.troubled && self.progress.has_progressed() {
@@ -450,8 +455,12 @@ impl BinlogStream {
         log: &mut LogChannel,
         watched: &mut MonitorHandle,
     ) -> Result<BinlogStreamEnd, MysqlError> {
-        tracing::warn!(error = %error, "database connection closed until there is room in the in-flight window");
-        log.source_status.set_waiting(error.to_string());
+        log_failure!(
+            warn,
+            error = error,
+            "database connection closed until there is room in the in-flight window"
+        );
+        log.source_status.set_waiting(error.diagnosis());
         drop(self);
         let lock = watched.clone_lock_status_view();
         while batch.is_some() {

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use tailpost_core::event::SelectedAs;
 use tailpost_core::position::{DatabaseKind, DescribedColumn};
+use tailpost_core::report::diagnosis;
 use tailpost_core::row::{Column, ColumnKind, Table};
 use tailpost_source::SqlDialect;
 use tailpost_sql::type_name::parse_declared_type;
@@ -86,10 +87,10 @@ impl MysqlTableConnection {
         let order: Vec<&String> = primary_key.iter().flatten().flatten().collect();
         let mut key: Vec<usize> = (0..columns.len()).filter(|at| columns[*at].key).collect();
         key.sort_by_key(|at| order.iter().position(|name| **name == columns[*at].name));
-        let obstacle = format!(
-            "its storage engine has no snapshots. Remedy: run ALTER TABLE {} ENGINE = InnoDB",
+        let obstacle = diagnosis!("its storage engine has no snapshots").with_remedy(format!(
+            "run ALTER TABLE {} ENGINE = InnoDB",
             quoted_table_name(&listed.full_name())
-        );
+        ));
         TableDescription {
             dialect: SqlDialect::Mysql,
             name: listed.full_name().into(),

@@ -23,6 +23,7 @@ use tailpost_core::position::{
     BinlogCoordinates, DatabaseKind, HighestKeys, Horizon, Horizons, LogCoordinates, LogPosition, MysqlBase, Position,
     RowsBeforeGap,
 };
+use tailpost_core::report::{ACCOUNT, Diagnosis, Failure, diagnosis, log_failure};
 use tailpost_source::channel::horizons::HorizonWatch;
 use tailpost_source::select::ChangeSelector;
 use tailpost_source::{LogEnd, SourceError, SqlDialect, TableError};
@@ -165,9 +166,13 @@ impl SqlConnection for MysqlTableConnection {
         let mut awaited = match self.list_prepared_transactions().await {
             Err(MysqlError::Client(MysqlClientError::Server { source, .. })) if !source.is_transient() => {
                 if has_run_xa_transactions(&mut self.client).await? {
-                    tracing::warn!(
-                        "the server runs XA transactions, and the backfill cannot wait for the prepared ones, so their \
-                         rows may be missing. Remedy: run GRANT XA_RECOVER_ADMIN ON *.* for the DSN's user"
+                    log_failure!(
+                        warn,
+                        diagnosis!(
+                            "the server runs XA transactions, and the backfill cannot wait for the prepared ones, so \
+                             their rows may be missing"
+                        )
+                        .with_remedy("run GRANT XA_RECOVER_ADMIN ON *.* for the DSN's user")
                     );
                 }
                 return Ok(());
@@ -302,7 +307,7 @@ impl SqlConnection for MysqlTableConnection {
         Ok(hidden)
     }
 
-    async fn warnings_of_unseen_matches(&mut self) -> Result<Vec<String>, SourceError> {
+    async fn warnings_of_unseen_matches(&mut self) -> Result<Vec<Diagnosis>, SourceError> {
         const TABLE_ACCESS_DENIED: u16 = 1142;
         // A name without a database matches in each database.
         let is_open = |pattern: &&NamePattern| !pattern.is_literal() || !pattern.as_str().contains('.');
@@ -313,11 +318,16 @@ impl SqlConnection for MysqlTableConnection {
             let missing = quoted_table_name(&format!("{schema}.{table}").replace('%', "zq9"));
             let probe = format!("SELECT * FROM {missing} LIMIT 0");
             match self.client.query("test the user's privileges", &probe).await {
-                Err(MysqlClientError::Server { source, .. }) if source.code == TABLE_ACCESS_DENIED => warnings.push(format!(
-                    "`{}` can match tables that the DSN's user may not read. The server hides them, so the backfill leaves \
-                     their rows out. Remedy: before the first start, run GRANT SELECT ON `{schema}`.* to the DSN's user",
-                    pattern.as_str()
-                )),
+                Err(MysqlClientError::Server { source, .. }) if source.code == TABLE_ACCESS_DENIED => warnings.push(
+                    diagnosis!(
+                        "`{}` can match tables that the DSN's user may not read. The server hides them, so the \
+                         backfill leaves their rows out",
+                        pattern.as_str()
+                    )
+                    .with_remedy(format!(
+                        "before the first start, run GRANT SELECT ON `{schema}`.* TO {ACCOUNT}"
+                    )),
+                ),
                 Ok(_) | Err(MysqlClientError::Server { .. }) => {}
                 Err(error) => return Err(MysqlError::from(error).into()),
             }
@@ -348,7 +358,7 @@ impl SqlConnection for MysqlTableConnection {
         error.own().and_then(MysqlError::server_code) == Some(OUT_OF_SORT_MEMORY)
     }
 
-    async fn find_obstacle_to_horizons(&mut self) -> Result<Option<&'static str>, SourceError> {
+    async fn find_obstacle_to_horizons(&mut self) -> Result<Option<Diagnosis>, SourceError> {
         Ok(match horizon::query_open_transactions(&mut self.client).await? {
             TransactionList::Useless(reason) => Some(reason),
             TransactionList::Current(_) | TransactionList::Unknown => None,

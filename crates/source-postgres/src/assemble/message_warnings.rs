@@ -4,6 +4,7 @@ use std::collections::HashSet;
 use std::mem;
 
 use tailpost_core::report::error_text::one_line_excerpt;
+use tailpost_core::report::{diagnosis, log_failure};
 use tailpost_source::select::ChangeSelector;
 
 /// The maximum number of prefixes to warn about. An application that keeps inventing prefixes must not fill the memory
@@ -31,11 +32,17 @@ impl MessageMistakeWarnings {
         // A space at either end can be the whole mistake.
         let prefix: String = prefix.chars().take(MAX_SHOWN_CHARACTERS).collect();
         if self.near_prefixes.insert(prefix.clone()) {
-            tracing::warn!(
+            log_failure!(
+                warn,
+                diagnosis!(
+                    "messages are skipped because their prefix is not selected, but it is nearly a selected one"
+                )
+                .with_remedy(
+                    "if they are events of this pipeline, add the prefix to `outbox.prefixes` or correct the \
+                     application"
+                ),
                 prefix,
-                selected = selected.as_str(),
-                "messages are skipped because their prefix is not selected, but it is nearly a selected one. Remedy: \
-                 if they are events of this pipeline, add the prefix to `outbox.prefixes` or correct the application"
+                selected = selected.as_str()
             );
         }
     }
@@ -44,10 +51,14 @@ impl MessageMistakeWarnings {
     #[cold]
     pub(super) fn warn_of_non_transactional(&mut self, prefix: &str) {
         if !mem::replace(&mut self.has_non_transactional, true) {
-            tracing::warn!(
-                prefix = one_line_excerpt(prefix.as_bytes()),
-                "the application writes non-transactional messages, which are published even if their transaction \
-                 rolls back. Remedy: pass `true` as the first argument of pg_logical_emit_message"
+            log_failure!(
+                warn,
+                diagnosis!(
+                    "the application writes non-transactional messages, which are published even if their transaction \
+                     rolls back"
+                )
+                .with_remedy("pass `true` as the first argument of pg_logical_emit_message"),
+                prefix = one_line_excerpt(prefix.as_bytes())
             );
         }
     }

@@ -30,6 +30,7 @@ use tailpost_core::event::{
 use tailpost_core::position::{
     EventPosition, Landmark, Lsn, Partial, Position, PostgresEventPosition, PostgresPosition, PublicationRevision,
 };
+use tailpost_core::report::diagnosis;
 use tailpost_core::skip::{SkipCounts, SkipReason};
 use tailpost_source::select::ChangeSelector;
 use tailpost_source::table_coverage::dev_catch_up::DevCatchUp;
@@ -335,11 +336,13 @@ impl PgoutputAssembler {
         let before = self.events.len();
         self.process_utf8_message(start, sent_us, &transcoded.payload, payload)?;
         if let Some(event) = self.events.get_mut(before).filter(|_| transcoded.has_bad_content) {
-            let reason = "the text of the message cannot be converted from the database's encoding to UTF-8. Remedy: fix the \
-                 application that writes the message";
+            let reason =
+                diagnosis!("the text of the message cannot be converted from the database's encoding to UTF-8")
+                    .with_remedy("fix the application that writes the message");
             event.change = event.change.clone().with_unreadable_reason(UnreadableReason {
                 columns: None,
                 reason: reason.to_owned(),
+                is_layout_mismatch: false,
             });
         }
         Ok(())

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use tailpost_core::event::{Change, Operation, RowChange, SelectedAs, UnreadableReason};
 use tailpost_core::position::Lsn;
+use tailpost_core::report::diagnosis;
 use tailpost_core::row::Table;
 use tailpost_core::skip::SkipReason;
 
@@ -61,11 +62,10 @@ impl RawRowChange {
         });
         Ok(columns.into_iter().fold(change, |change, column| {
             change.with_unreadable_reason(UnreadableReason {
-                reason: format!(
-                    "column `{column}` cannot be converted from the database's encoding to UTF-8. Remedy: fix the \
-                     application that writes the column"
-                ),
+                reason: diagnosis!("column `{column}` cannot be converted from the database's encoding to UTF-8")
+                    .with_remedy("fix the application that writes the column"),
                 columns: Some(vec![column]),
+                is_layout_mismatch: false,
             })
         }))
     }

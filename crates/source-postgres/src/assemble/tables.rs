@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 
 use tailpost_core::event::{SelectedAs, UnreadableReason};
+use tailpost_core::report::diagnosis;
 use tailpost_core::row::Table;
 use tailpost_source::select::ChangeSelector;
 
@@ -136,14 +137,23 @@ impl StreamTables {
         let mut alike = self.known.inherited.iter().filter(|(_, columns)| has_all(columns));
         let (parent, selection) = alike.find_map(|(name, _)| Some((name, self.table_role(name)?)))?;
         let name = RelationName::from_table(table);
-        let reason = format!(
+        let reason = diagnosis!(
             "the row is from table `{name}`, which was dropped since the row was written. Its columns suggest that it \
-             was a child table of `{parent}`. Remedy: if so, select `{name}` in the pipeline file until tailpost has \
-             read its rows"
-        );
+             was a child table of `{parent}`"
+        )
+        .with_remedy(format!(
+            "if so, select `{name}` in the pipeline file until tailpost has read its rows"
+        ));
         Some((
             parent.clone(),
-            TableChoice::Uncertain(selection, UnreadableReason { columns: None, reason }),
+            TableChoice::Uncertain(
+                selection,
+                UnreadableReason {
+                    columns: None,
+                    reason,
+                    is_layout_mismatch: false,
+                },
+            ),
         ))
     }
 

@@ -3,6 +3,7 @@
 use bytes::{BufMut, BytesMut};
 use proptest::prelude::*;
 use tailpost_config::{NamePattern, OnUpdate, PrefixPattern};
+use tailpost_core::report::Failure;
 
 use super::*;
 use crate::pgoutput::oversized::OversizedFrameHead;
@@ -455,7 +456,7 @@ fn changes_outside_a_transaction_are_errors() {
     let error = assembler
         .process_message(Lsn(9), SENT_US, &message(Lsn(9), true, "outbox"))
         .unwrap_err();
-    assert!(error.to_string().contains("transactional message"), "{error}");
+    assert!(error.diagnosis().line().contains("transactional message"), "{error}");
 }
 
 /// The BEGIN message of a transaction that commits at 50.

@@ -13,6 +13,7 @@ use tailpost_clients::postgres::{PostgresClientError, login};
 use tailpost_clients::transport::ReadActivity;
 use tailpost_config::PostgresDsn;
 use tailpost_core::position::Lsn;
+use tailpost_core::report::{Diagnosis, diagnosis};
 use tailpost_source::progress::lost_answer::{MUTE_AFTER, RequestState, wait_until_answer_is_lost};
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
@@ -93,7 +94,7 @@ pub(crate) enum WalsenderState {
     /// The walsender is waiting for tailpost or for new log.
     Waits,
     /// The walsender is blocked by a lock or by standbys. Reconnecting would not help.
-    HeldBack(String),
+    HeldBack(Diagnosis),
 }
 
 async fn wait_with_time_limit<T>(
@@ -320,16 +321,23 @@ impl ControlConnection {
         let kind: Option<String> = column_value(row, 0, ACTION)?;
         let event: Option<String> = column_value(row, 1, ACTION)?;
         Ok(match (kind.as_deref(), event.as_deref()) {
-            (_, Some("WaitForStandbyConfirmation")) => WalsenderState::HeldBack(format!(
-                "the server sends no changes until the standbys in synchronized_standby_slots ({}) have received \
-                 them. Remedy: start these standbys, or remove them from that setting",
-                self.query_setting("synchronized_standby_slots").await?
-            )),
-            (Some("Lock"), event) => WalsenderState::HeldBack(format!(
-                "the server's walsender process {pid} waits for a lock ({}). Remedy: find the process that holds the \
-                 lock with pg_blocking_pids({pid}), and end it",
-                event.unwrap_or_default()
-            )),
+            (_, Some("WaitForStandbyConfirmation")) => WalsenderState::HeldBack(
+                diagnosis!(
+                    "the server sends no changes until the standbys in synchronized_standby_slots ({}) have received \
+                     them",
+                    self.query_setting("synchronized_standby_slots").await?
+                )
+                .with_remedy("start these standbys, or remove them from that setting"),
+            ),
+            (Some("Lock"), event) => WalsenderState::HeldBack(
+                diagnosis!(
+                    "the server's walsender process {pid} waits for a lock ({})",
+                    event.unwrap_or_default()
+                )
+                .with_remedy(format!(
+                    "find the process that holds the lock with pg_blocking_pids({pid}), and end it"
+                )),
+            ),
             (Some("Client" | "Activity"), _) => WalsenderState::Waits,
             _ => WalsenderState::AtWork,
         })

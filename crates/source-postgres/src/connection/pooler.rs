@@ -54,7 +54,7 @@ pub(crate) async fn check_session_not_shared(
 #[cfg(test)]
 mod tests {
     use tailpost_clients::postgres::PostgresServerError;
-    use tailpost_source::RecoveryAction;
+    use tailpost_core::report::{Failure, RecoveryAction};
 
     use super::*;
 
@@ -81,7 +81,7 @@ mod tests {
         ] {
             let error = error("08P01", message, "");
             assert_eq!(
-                error.to_string().contains("PgBouncer"),
+                error.diagnosis().line().contains("PgBouncer"),
                 expected == RecoveryAction::Halt,
                 "{error}"
             );

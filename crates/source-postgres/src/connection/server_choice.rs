@@ -4,17 +4,14 @@
 //! Standbys are tried last, unless the DSN asks for one. A slot that is missing on a standby, or on a replaced primary
 //! with an older timeline, does not count as lost.
 
+use rustls::ClientConfig;
 use std::collections::VecDeque;
 use std::sync::Arc;
-
-use rustls::ClientConfig;
 use tailpost_clients::postgres::PostgresClientError;
 use tailpost_clients::postgres::endpoint::{PostgresEndpoint, session_attrs_to_try};
 use tailpost_clients::tls;
 use tailpost_config as config;
-use tailpost_core::report::error_text::error_chain;
-use tailpost_source::RecoveryAction;
-use tokio_postgres::config::TargetSessionAttrs;
+use tailpost_core::report::{Failure, RecoveryAction, log_failure};
 
 use super::client::ReplicationClient;
 use super::control::{ControlConnection, SlotFacts, check_target_session_attrs};
@@ -26,6 +23,7 @@ use crate::start::setup::ClusterFacts;
 use crate::start::timeline::TimelineHistory;
 use crate::start::wal_level;
 use crate::stream::starter::ReplicationStarter;
+use tokio_postgres::config::TargetSessionAttrs;
 
 /// The state of a search for a usable server among those in the DSN.
 pub(crate) struct UsableServerSearch<'a> {
@@ -96,7 +94,11 @@ impl<'a> UsableServerSearch<'a> {
         if !(self.several && error.may_succeed_on_another_server()) {
             return Err(error);
         }
-        tracing::debug!(error = %error_chain(&error), "cannot use this PostgreSQL server; trying the next server in the DSN");
+        log_failure!(
+            debug,
+            error = error,
+            "cannot use this PostgreSQL server; trying the next server in the DSN"
+        );
         // Prefer a temporary error, so that the pipeline retries whatever is wrong with the other servers.
         // A slot that must be dropped says more than a later server's error.
         let names_stale_slot = matches!(self.failure, Some(PostgresError::SlotOfFormerPrimary { .. }));

@@ -3,16 +3,6 @@
 //! A DBA must be able to approve the script at a glance. So it has plain statements, in sections that say who must run
 //! them. A DO block is only for a statement that has no IF NOT EXISTS, or that differs by service.
 
-use tailpost_clients::hosting::DatabaseHosting;
-use tailpost_clients::postgres::PostgresClientError;
-use tailpost_config as config;
-use tailpost_core::report::error_text::error_chain;
-use tailpost_core::report::shell::quote_for_shell;
-use tailpost_source::discovery::{FoundTable, NewOutbox, OutboxPlan, ServerSetup};
-use tailpost_source::select::ChangeSelector;
-use tokio_postgres::config::Host;
-use tokio_postgres::error::SqlState;
-
 use super::PostgresDiscovery;
 use crate::admin_sql::{BREAK, do_block, wrap_long_lines};
 use crate::connection::client::ReplicationClient;
@@ -23,6 +13,15 @@ use crate::error::PostgresError;
 use crate::publication::PublicationCoverage;
 use crate::publication::admin_setup::{PublicationSetup, quote_roles};
 use crate::start::wal_level;
+use tailpost_clients::hosting::DatabaseHosting;
+use tailpost_clients::postgres::PostgresClientError;
+use tailpost_config as config;
+use tailpost_core::report::shell::quote_for_shell;
+use tailpost_core::report::{Failure, diagnosis};
+use tailpost_source::discovery::{FoundTable, NewOutbox, OutboxPlan, ServerSetup};
+use tailpost_source::select::ChangeSelector;
+use tokio_postgres::config::Host;
+use tokio_postgres::error::SqlState;
 
 const ACTION: &str = "find out what the database lacks";
 
@@ -135,10 +134,10 @@ impl PostgresDiscovery {
                 ));
                 setup
                     .other_steps
-                    .push("restart the server after the SQL, because it changes wal_level".to_owned());
+                    .push("restart the server after the SQL, because it changes wal_level".into());
             }
             Err(PostgresError::WalLevel { hosting, .. }) => {
-                setup.other_steps.push(managed::logical_decoding_remedy(hosting));
+                setup.other_steps.push(managed::logical_decoding_remedy(hosting).into());
             }
             Err(error) => return Err(error),
         }
@@ -176,7 +175,7 @@ END",
                     _ => format!("ALTER ROLE {} REPLICATION", quote_identifier(role)),
                 });
             }
-            error => setup.other_steps.push(error_chain(&error)),
+            error => setup.other_steps.push(error.diagnosis()),
         }
     }
 
@@ -226,7 +225,7 @@ END",
         } else if exists {
             return Ok(());
         }
-        setup.other_steps.push(format!(
+        setup.other_steps.push(diagnosis!(
             "once tailpost logs `streaming`, emit as the role {}: SELECT outbox.emit('Order', '42', 'Placed', \
              '{{\"total\": 99}}')",
             quote_identifier(new.app_role.as_deref().unwrap_or(database_owner))

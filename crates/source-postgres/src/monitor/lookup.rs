@@ -1,7 +1,8 @@
 //! Facts that the stream needs and the log does not hold. The stream waits while the monitor asks the server.
 
 use tailpost_clients::postgres::PostgresClientError;
-use tailpost_source::RecoveryAction;
+use tailpost_core::report::{Failure, RecoveryAction};
+
 use tokio::sync::{mpsc, oneshot};
 
 use crate::connection::control::{ControlConnection, column_value};

@@ -12,16 +12,20 @@ pub(crate) mod replay_slot;
 pub(crate) mod standby;
 mod table_watch;
 
+use super::connection::control::{ControlConnection, WalsenderState};
+use super::error::PostgresError;
+use super::publication::adoption::TableAdopter;
+use super::stream::starter::ReplicationStarter;
+use super::stream::synchronous;
+use large_transaction::LargeTransactionWatch;
+use lookup::{LookupRequest, LookupRequests};
 use std::collections::BTreeSet;
 use std::future::pending;
 use std::time::Duration;
-
-use large_transaction::LargeTransactionWatch;
-use lookup::{LookupRequest, LookupRequests};
 use table_watch::TableCoverageWatch;
 use tailpost_clients::postgres::PostgresClientError;
 use tailpost_core::position::{Lsn, PublicationRevision};
-use tailpost_core::report::error_text::error_chain;
+use tailpost_core::report::{Diagnosis, log_failure};
 use tailpost_core::status::{RetainedLog, SourceStatus};
 use tailpost_source::TableCoverageReport;
 use tailpost_source::channel::horizons::HorizonWatch;
@@ -30,12 +34,6 @@ use tokio::sync::watch;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 use tokio_postgres::error::SqlState;
 use tokio_util::sync::CancellationToken;
-
-use super::connection::control::{ControlConnection, WalsenderState};
-use super::error::PostgresError;
-use super::publication::adoption::TableAdopter;
-use super::stream::starter::ReplicationStarter;
-use super::stream::synchronous;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// Under `run --dev`, a test waits for the rows of a new table.
@@ -147,7 +145,11 @@ impl PostgresMonitor {
                         error
                     }
                 };
-                tracing::debug!(error = %error_chain(&ended), "the SQL connection that monitors the server ended; reconnecting");
+                log_failure!(
+                    debug,
+                    error = ended,
+                    "the SQL connection that monitors the server ended; reconnecting"
+                );
                 sleep(RECONNECT_DELAY).await;
             }
         };
@@ -215,13 +217,13 @@ impl PostgresMonitor {
         &self,
         control: &ControlConnection,
         observed: &watch::Sender<PostgresObservation>,
-        warned: &mut Option<String>,
+        warned: &mut Option<Diagnosis>,
     ) -> Result<(), PostgresError> {
         let offered = self.stream.borrow().offered;
         let warning = synchronous::synchronous_standby_warning(control, &self.starter.config.dsn).await?;
         if let Some(text) = &warning {
             if *warned != warning {
-                tracing::warn!("{text}");
+                log_failure!(warn, text);
             }
             let slot_limit = control.query_slot_wal_limit().await?;
             observed.send_modify(|observed| (observed.examined, observed.slot_limit) = (offered, slot_limit));

@@ -2,26 +2,24 @@
 //!
 //! The commit times in the log itself say how far the slot may move. So a restart changes nothing.
 
-use std::sync::Arc;
-use std::time::Duration;
-
-use futures_util::future::BoxFuture;
-use jiff::Timestamp;
-use tailpost_clients::postgres::PostgresClientError;
-use tailpost_clients::postgres::login::{SettingScope, disable_timeouts_sql};
-use tailpost_config as config;
-use tailpost_core::position::Lsn;
-use tailpost_core::report::error_text::error_chain;
-use tailpost_core::report::finding::Finding;
-use tailpost_core::status::{PipelineStatus, RequiredAccess, State};
-use tailpost_source::SourceError;
-use tokio::time::{Instant, sleep};
-use tokio_postgres::error::SqlState;
-
 use crate::connection::control::{ControlConnection, SlotFacts, quote_identifier, quote_literal};
 use crate::connection::server_choice::UsableServerSearch;
 use crate::error::PostgresError;
 use crate::pgoutput::wire::EPOCH_US;
+use futures_util::future::BoxFuture;
+use jiff::Timestamp;
+use std::sync::Arc;
+use std::time::Duration;
+use tailpost_clients::postgres::PostgresClientError;
+use tailpost_clients::postgres::login::{SettingScope, disable_timeouts_sql};
+use tailpost_config as config;
+use tailpost_core::position::Lsn;
+use tailpost_core::report::finding::Finding;
+use tailpost_core::report::{Diagnosis, diagnosis, log_failure};
+use tailpost_core::status::{PipelineStatus, RequiredAccess, State};
+use tailpost_source::SourceError;
+use tokio::time::{Instant, sleep};
+use tokio_postgres::error::SqlState;
 
 /// The most log that one query looks through. The server keeps the query's rows in a temporary file.
 const STEP_BYTES: u64 = 64 << 20;
@@ -41,19 +39,18 @@ pub(crate) async fn create_replay_slot_if_needed(
         _ if config.slot_kind.is_temporary() => return false,
         Some(_) => create_slot_if_missing_or_lost(control, config).await,
         None => control.query_slot(&name).await.map(|slot| {
-            slot.inspect(|_| tracing::warn!("{}", unused_slot_warning(&name)));
+            slot.inspect(|_| log_failure!(warn, unused_slot_warning(&name)));
             false
         }),
     };
-    let warn = |error: &PostgresError| tracing::warn!(slot = name, error = %error_chain(error), "cannot keep the log for a replay");
+    let warn =
+        |error: &PostgresError| log_failure!(warn, error = error, slot = name, "cannot keep the log for a replay");
     prepared.inspect_err(warn).unwrap_or(false)
 }
 
-fn unused_slot_warning(name: &str) -> String {
-    format!(
-        "slot `{name}` makes the server keep its log, and nothing advances it without `replay.keep`. Remedy: run \
-         SELECT pg_drop_replication_slot('{name}')"
-    )
+fn unused_slot_warning(name: &str) -> Diagnosis {
+    diagnosis!("slot `{name}` makes the server keep its log, and nothing advances it without `replay.keep`")
+        .with_remedy(format!("run SELECT pg_drop_replication_slot('{name}')"))
 }
 
 /// Returns true if the slot had to be created.
@@ -65,10 +62,11 @@ async fn create_slot_if_missing_or_lost(
     match control.query_slot(&name).await? {
         Some(slot) if slot.invalidation_cause().is_none() => return Ok(false),
         Some(_) => {
-            tracing::warn!(
-                slot = name,
-                "the server gave up the log that was kept for a replay. Remedy: raise max_slot_wal_keep_size, or \
-                 lower `replay.keep`"
+            log_failure!(
+                warn,
+                diagnosis!("the server gave up the log that was kept for a replay")
+                    .with_remedy("raise max_slot_wal_keep_size, or lower `replay.keep`"),
+                slot = name
             );
             control.drop_slot_if_unusable(&name).await?;
         }
@@ -123,15 +121,16 @@ impl ReplaySlot {
             };
             let advanced = Box::pin(advancing).await.map_err(SourceError::from);
             let denial = advanced.as_ref().err().filter(|error| error.fault().is_access_denied);
-            let denial = denial.map(|error| format!("cannot advance the slot for replays: {}", error_chain(error)));
+            let denial = denial.map(|error| diagnosis!("cannot advance the slot for replays: {error}"));
             self.status.set_access_denied(RequiredAccess::ReplaySlot, denial);
             match advanced {
                 Ok(()) => *warned = None,
                 Err(_) if warned.is_some_and(|at| at.elapsed() < WARNING_INTERVAL) => {}
                 Err(error) => {
                     *warned = Some(Instant::now());
-                    tracing::warn!(
-                        error = error_chain(&error),
+                    log_failure!(
+                        warn,
+                        error = error,
                         "cannot advance the slot for replays, so the server keeps more log"
                     );
                 }
@@ -243,7 +242,7 @@ pub(crate) async fn check_replay_slot(
         Some(limit) => Finding::good(SUBJECT, format!("{holds}; the limit is {} MiB", limit >> 20)),
         None => Finding::warning(
             SUBJECT,
-            format!("{text}, without a limit. Remedy: set max_slot_wal_keep_size"),
+            diagnosis!("{text}, without a limit").with_remedy("set max_slot_wal_keep_size"),
         ),
     }))
 }

@@ -1,5 +1,6 @@
 //! Asks a standby whether it still replicates, and on which timeline.
 
+use tailpost_core::report::diagnosis;
 use tailpost_source::table_coverage::StoppedReplica;
 
 use crate::connection::control::{ControlConnection, column_value, first_cell};
@@ -31,10 +32,10 @@ pub(crate) async fn query_stopped_standby(
         (false, false) => return Ok(None),
     };
     Ok(Some(StoppedReplica {
-        text: format!(
-            "replication has stopped on the standby at {address}: {cause}, so new events wait on the primary. Remedy: \
-             {remedy}"
-        ),
+        text: diagnosis!(
+            "replication has stopped on the standby at {address}: {cause}, so new events wait on the primary"
+        )
+        .with_remedy(remedy),
         state: format!("{address} {}", column_value::<&str>(row, 2, ACTION)?),
     }))
 }

@@ -2,16 +2,15 @@
 
 use std::collections::BTreeSet;
 use std::time::Duration;
-
 use tailpost_core::position::PublicationRevision;
-use tailpost_core::report::error_text::error_chain;
-use tokio::sync::{mpsc, watch};
-use tokio::time::Instant;
+use tailpost_core::report::{Diagnosis, diagnosis};
 
 use crate::connection::control::ControlConnection;
 use crate::error::PostgresError;
 use crate::publication::adoption::TableAdopter;
 use crate::publication::{PublicationCoverage, query_catalog_fingerprint};
+use tokio::sync::{mpsc, watch};
+use tokio::time::Instant;
 
 /// The interval between full comparisons of the tables. They find changes that the catalog fingerprint misses, such as
 /// a renamed column.
@@ -20,7 +19,7 @@ const FULL_COMPARISON: Duration = Duration::from_secs(30);
 pub(crate) struct TableCoverageWatch<'a> {
     adopter: TableAdopter<'a>,
     wake_adopter: mpsc::Sender<()>,
-    obstacles: watch::Receiver<Vec<String>>,
+    obstacles: watch::Receiver<Vec<Diagnosis>>,
     /// The catalog's fingerprint at the last comparison that left nothing to do, and its time.
     settled: Option<(String, Instant)>,
     /// The publication's state at the last comparison.
@@ -41,9 +40,8 @@ impl<'a> TableCoverageWatch<'a> {
             let report_obstacles = |obstacles| drop(sender.send_replace(obstacles));
             while woken.recv().await.is_some() {
                 if let Err(error) = Box::pin(adopter.run(report_obstacles)).await {
-                    report_obstacles(vec![format!(
-                        "cannot start to read a new table, and tailpost will retry: {}",
-                        error_chain(&error)
+                    report_obstacles(vec![diagnosis!(
+                        "cannot start to read a new table, and tailpost will retry: {error}"
                     )]);
                 }
             }

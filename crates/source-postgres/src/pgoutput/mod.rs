@@ -19,6 +19,7 @@ pub(crate) mod wire;
 use bytes::Bytes;
 use reader::MessageReader;
 use tailpost_core::position::Lsn;
+use tailpost_core::report::Failure;
 use tuple::{OldTuple, Tuple};
 use wire::MessageTag;
 
@@ -123,16 +124,14 @@ pub(crate) enum ReplicaIdentity {
 
 /// A payload is not valid pgoutput in the requested version. Retrying cannot help, so the stream stops until an
 /// operator acts.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error, Failure)]
 pub enum DecodeError {
     #[error("pgoutput message is empty")]
     Empty,
     #[error("pgoutput message has the unknown tag {tag}")]
     UnknownTag { tag: MessageTag },
-    #[error(
-        "pgoutput message {tag} belongs to a prepared transaction, because the slot has two_phase enabled. Remedy: \
-         use a slot without two_phase"
-    )]
+    #[error("pgoutput message {tag} belongs to a prepared transaction, because the slot has two_phase enabled")]
+    #[remedy("use a slot without two_phase")]
     TwoPhase { tag: MessageTag },
     #[error(
         "pgoutput message {tag} belongs to an uncommitted transaction, but tailpost did not ask the server to stream \
@@ -335,7 +334,7 @@ mod tests {
     use super::*;
 
     fn error(payload: &[u8]) -> String {
-        decode(&Bytes::copy_from_slice(payload)).unwrap_err().to_string()
+        decode(&Bytes::copy_from_slice(payload)).unwrap_err().diagnosis().line()
     }
 
     #[test]

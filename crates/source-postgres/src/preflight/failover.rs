@@ -1,6 +1,7 @@
 //! Checks whether the replication slot would survive the promotion of a standby.
 
 use tailpost_config as config;
+use tailpost_core::report::diagnosis;
 use tailpost_core::report::finding::Finding;
 
 use crate::connection::control::{ControlConnection, SLOTS_FOLLOW, SlotFacts, column_value, quote_identifier};
@@ -62,8 +63,11 @@ pub(super) async fn check_primary_failover_settings(
     findings.push(if named.is_empty() {
         Finding::warning(
             SUBJECT,
-            "synchronized_standby_slots is empty: the pipeline can publish events that a standby does not have yet, \
-             and halts if that standby is then promoted. Remedy: add the standby's slot to this setting",
+            diagnosis!(
+                "synchronized_standby_slots is empty: the pipeline can publish events that a standby does not have \
+                 yet, and halts if that standby is then promoted"
+            )
+            .with_remedy("add the standby's slot to this setting"),
         )
     } else {
         Finding::good(
@@ -86,10 +90,11 @@ async fn check_awaited_standbys(control: &ControlConnection) -> Result<Option<Fi
     let Some(row) = rows.first() else { return Ok(None) };
     let name: String = column_value(row, 0, ACTION)?;
     let text = |state: &str| {
-        format!(
+        diagnosis!(
             "the server sends tailpost no changes, because synchronized_standby_slots names the slot `{name}`, which \
-             {state}. Remedy: start that standby, or remove its slot from the setting"
+             {state}"
         )
+        .with_remedy("start that standby, or remove its slot from the setting")
     };
     Ok(Some(if column_value(row, 1, ACTION)? {
         Finding::bad(SUBJECT, text("does not exist"))
@@ -114,11 +119,14 @@ pub(super) async fn check_standby_slot_copy(
         // A slot without failover may be one that the pipeline reads on this standby.
         Some(slot) if !slot.synced && (slot.failover || slot.active_pid.is_none()) => Finding::warning(
             SUBJECT,
-            format!(
-                "slot `{name}` on this standby is not synchronised with the primary's slot, and makes the standby keep \
-                 its log. Remedy: if it is left from this server's time as the primary, run SELECT \
-                 pg_drop_replication_slot('{name}') on this standby"
-            ),
+            diagnosis!(
+                "slot `{name}` on this standby is not synchronised with the primary's slot, and makes the standby \
+                 keep its log"
+            )
+            .with_remedy(format!(
+                "if it is left from this server's time as the primary, run SELECT pg_drop_replication_slot('{name}') \
+                 on this standby"
+            )),
         ),
         Some(slot) if !slot.synced => Finding::good(SUBJECT, format!("slot `{name}` is read on this standby")),
         Some(_) if invalidation.is_some() => Finding::warning(
@@ -138,13 +146,13 @@ pub(super) async fn check_standby_slot_copy(
         Some(_) => Finding::good(SUBJECT, format!("slot `{name}` is synchronised to this standby")),
         None => Finding::warning(
             SUBJECT,
-            format!(
-                "slot `{name}` does not exist on this standby, and would be lost if this standby is promoted. Remedy: \
-                 set sync_replication_slots = on (found {}), hot_standby_feedback = on (found {}) and a dbname in \
-                 primary_conninfo",
-                control.query_setting("sync_replication_slots").await?,
-                control.query_setting("hot_standby_feedback").await?
-            ),
+            diagnosis!("slot `{name}` does not exist on this standby, and would be lost if this standby is promoted")
+                .with_remedy(format!(
+                    "set sync_replication_slots = on (found {}), hot_standby_feedback = on (found {}) and a dbname in \
+                     primary_conninfo",
+                    control.query_setting("sync_replication_slots").await?,
+                    control.query_setting("hot_standby_feedback").await?
+                )),
         ),
     });
     Ok(())

@@ -3,18 +3,6 @@
 mod failover;
 mod start;
 
-use std::sync::Arc;
-
-use rustls::ClientConfig;
-use tailpost_backfill as backfill;
-use tailpost_clients::postgres::endpoint::PostgresEndpoint;
-use tailpost_clients::tls;
-use tailpost_config as config;
-use tailpost_core::report::error_text::error_chain;
-use tailpost_core::report::finding::Finding;
-use tailpost_source::table_coverage::StoppedReplica;
-use tailpost_source::{PipelineIdentity, PositionOrTraces, RecoveryAction};
-
 use super::connection::client::ReplicationClient;
 use super::connection::control::{ControlConnection, check_target_session_attrs};
 use super::connection::server_choice::identify_system;
@@ -26,6 +14,16 @@ use super::start::wal_level;
 use super::stream::synchronous;
 use super::{OLDEST_VERSION, publication};
 use crate::PostgresSource;
+use rustls::ClientConfig;
+use std::sync::Arc;
+use tailpost_backfill as backfill;
+use tailpost_clients::postgres::endpoint::PostgresEndpoint;
+use tailpost_clients::tls;
+use tailpost_config as config;
+use tailpost_core::report::finding::Finding;
+use tailpost_core::report::{Failure, RecoveryAction, diagnosis};
+use tailpost_source::table_coverage::StoppedReplica;
+use tailpost_source::{PipelineIdentity, PositionOrTraces};
 
 /// Checks the servers, the publication and the slot, without changing them. `beginning` is `None` if the checkpoint could
 /// not be read.
@@ -37,7 +35,7 @@ pub(crate) async fn check_postgres_setup(
     let mut findings = Vec::new();
     let tls = match tls::client_config(&config.dsn.ssl, tls::LIBPQ) {
         Ok(tls) => tls,
-        Err(error) => return vec![Finding::bad("TLS", error_chain(&error))],
+        Err(error) => return vec![Finding::bad("TLS", error.diagnosis())],
     };
     let endpoints = PostgresEndpoint::list_from_dsn(&config.dsn);
     let several = endpoints.len() > 1;
@@ -57,12 +55,12 @@ pub(crate) async fn check_postgres_setup(
             Err(error) if several && error.recovery_action() == RecoveryAction::Retry => {
                 findings.push(Finding::warning(
                     format!("PostgreSQL {}", endpoint.address()),
-                    error_chain(&error),
+                    error.diagnosis(),
                 ));
             }
             Err(error) => findings.push(Finding::bad(
                 format!("PostgreSQL {}", endpoint.address()),
-                error_chain(&error),
+                error.diagnosis(),
             )),
         }
     }
@@ -106,7 +104,7 @@ async fn check_server(
         }
         Err(error) => {
             let error = managed::add_hosting_remedy(&control, error).await;
-            findings.push(Finding::bad("replication", error_chain(&error)));
+            findings.push(Finding::bad("replication", error.diagnosis()));
             None
         }
     };
@@ -117,7 +115,7 @@ async fn check_server(
                     "pooler",
                     "each connection through the pooler keeps its own server session",
                 ),
-                Err(error) => Finding::warning("pooler", error_chain(&error)),
+                Err(error) => Finding::warning("pooler", error.diagnosis()),
             },
         );
     }
@@ -156,21 +154,21 @@ async fn check_server_settings(
     findings.extend(managed::detect_hosting(control).await.managed_service_finding());
     findings.push(match wal_level::require_logical_decoding(control, in_recovery).await {
         Ok(text) => Finding::good("wal_level", text),
-        Err(error @ PostgresError::WalLevel { .. }) => Finding::bad("wal_level", error.to_string()),
+        Err(error @ PostgresError::WalLevel { .. }) => Finding::bad("wal_level", error.diagnosis()),
         Err(error) => return Err(error),
     });
     if control.query_setting("fsync").await? == "off" {
         findings.push(Finding::warning(
             "fsync",
-            "off: a crash of the server's machine can lose commits whose events were already published. Remedy: set \
-             fsync = on",
+            diagnosis!("off: a crash of the server's machine can lose commits whose events were already published")
+                .with_remedy("set fsync = on"),
         ));
     }
     match control.query_setting("max_slot_wal_keep_size").await?.as_str() {
         "-1" => findings.push(Finding::warning(
             "max_slot_wal_keep_size",
-            "no limit: while tailpost is stopped, the server keeps its log until the disk is full. Remedy: set a size \
-             that fits the disk",
+            diagnosis!("no limit: while tailpost is stopped, the server keeps its log until the disk is full")
+                .with_remedy("set a size that fits the disk"),
         )),
         size => findings.push(Finding::good(
             "max_slot_wal_keep_size",
@@ -181,8 +179,11 @@ async fn check_server_settings(
         const IDLE: &str = "idle_replication_slot_timeout";
         let limit = control.query_setting(IDLE).await?;
         if limit != "0" {
-            findings.push(Finding::warning(IDLE, format!("{limit}: the slot is lost if tailpost is stopped for longer than this. Remedy: set it to 0, or to more than \
-                 the longest outage")));
+            findings.push(Finding::warning(
+                IDLE,
+                diagnosis!("{limit}: the slot is lost if tailpost is stopped for longer than this")
+                    .with_remedy("set it to 0, or to more than the longest outage"),
+            ));
         }
     }
     Ok(())
@@ -213,11 +214,11 @@ async fn check_free_slots_and_senders(
         if used >= limit {
             let raise = format!("{setting} = {}", limit + 10);
             let hosting = managed::detect_hosting(control).await;
-            let text = format!(
-                "{used} of {limit} {what} are in use. Remedy: remove unused {what}, or {}, then restart the server",
+            let text = diagnosis!("{used} of {limit} {what} are in use").with_remedy(format!(
+                "remove unused {what}, or {}, then restart the server",
                 hosting
                     .describe_how_to_change_setting(&format!("set {raise}"), &format!("run ALTER SYSTEM SET {raise}"))
-            );
+            ));
             findings.push(if needs_slot {
                 Finding::bad(setting, text)
             } else {

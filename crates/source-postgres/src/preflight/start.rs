@@ -1,12 +1,5 @@
 //! Predicts what a start would decide about the slot and the checkpoint.
 
-use tailpost_config::PostgresStart;
-use tailpost_core::position::{LogPosition, Lsn, Position, PostgresPosition};
-use tailpost_core::report::error_text::error_chain;
-use tailpost_core::report::finding::Finding;
-use tailpost_source::select::ChangeSelector;
-use tailpost_source::{PositionOrTraces, RecoveryAction};
-
 use crate::connection::client::ReplicationClient;
 use crate::connection::control::SlotFacts;
 use crate::error::PostgresError;
@@ -16,6 +9,12 @@ use crate::start::ownership::SlotOwnershipCheck;
 use crate::start::same_log_check::SameLogCheck;
 use crate::start::setup::{PostgresStartPlan, StartSettings, check_slot_kind, plan_start};
 use crate::start::{notice, slot_copy_decoding};
+use tailpost_config::PostgresStart;
+use tailpost_core::position::{LogPosition, Lsn, Position, PostgresPosition};
+use tailpost_core::report::finding::Finding;
+use tailpost_core::report::{Failure, RecoveryAction, diagnosis};
+use tailpost_source::PositionOrTraces;
+use tailpost_source::select::ChangeSelector;
 
 /// Adds the findings about the slot. `connect` opens a second replication connection, if one is needed.
 ///
@@ -40,7 +39,7 @@ pub(super) async fn add_slot_findings(
         let error = ownership_check.diagnose_busy_slot(pid, from.is_some()).await;
         match error.recovery_action() {
             RecoveryAction::Halt => return Err(error),
-            RecoveryAction::WaitForReader => findings.push(Finding::warning("slot", error_chain(&error))),
+            RecoveryAction::WaitForReader => findings.push(Finding::warning("slot", error.diagnosis())),
             _ => {}
         }
     }
@@ -88,9 +87,9 @@ pub(super) async fn add_slot_findings(
     {
         // A later `start` may skip the rows that are older than the publication, so that case is only a warning.
         findings.push(if from.is_some() || wanted.start == PostgresStart::Earliest {
-            Finding::bad("publication", error.to_string())
+            Finding::bad("publication", error.diagnosis())
         } else {
-            Finding::warning("publication", error.to_string())
+            Finding::warning("publication", error.diagnosis())
         });
     }
     Ok(())
@@ -120,8 +119,8 @@ async fn check_checkpoint_is_resumable(
         Ok(()) => Ok(None),
         Err(error @ PostgresError::OtherLog { .. }) => Err(error),
         Err(error) => {
-            let reason = error_chain(&error);
-            let text = format!("only the start can compare the log before the checkpoint: {reason}");
+            let reason = error.diagnosis();
+            let text = diagnosis!("only the start can compare the log before the checkpoint: {reason}");
             Ok(Some(Finding::warning("slot", text)))
         }
     }
@@ -141,7 +140,7 @@ fn check_slot_state(slot: Option<&SlotFacts>, wanted: StartSettings<'_>) -> Resu
     }
     if slot.wal_status.as_deref() == Some("unreserved") {
         let remedy = "start tailpost now, or raise max_slot_wal_keep_size";
-        let text = format!("`{name}` is about to be lost (wal_status unreserved). Remedy: {remedy}");
+        let text = diagnosis!("`{name}` is about to be lost (wal_status unreserved)").with_remedy(remedy);
         return Ok(Finding::warning("slot", text));
     }
     let confirmed = slot.confirmed.map(|lsn| lsn.to_string()).unwrap_or_default();

@@ -4,6 +4,7 @@
 
 use std::collections::BTreeSet;
 
+use tailpost_core::report::{Diagnosis, Failure, diagnosis};
 use tailpost_source::discovery::ServerSetup;
 
 use super::PublicationCoverage;
@@ -106,14 +107,14 @@ async fn needs_administrator(
     };
     match coverage.publication_error() {
         Some(PostgresError::PublicationLacksTables { tables, .. }) if found.has_own_form => {
-            setup.other_steps.push(format!(
+            setup.other_steps.push(diagnosis!(
                 "the publication lacked {tables}, so send its present rows with `tailpost replay FILE --from rows \
                  --since TIME`"
             ));
             Ok(true)
         }
         error => {
-            setup.other_steps.extend(error.map(|error| error.to_string()));
+            setup.other_steps.extend(error.map(|error| error.diagnosis()));
             Ok(false)
         }
     }
@@ -226,19 +227,21 @@ impl PublicationCoverage<'_> {
     }
 
     /// `None` if tailpost owns the publication, or would not alter it anyway.
-    pub(crate) fn missing_handover_warning(&self) -> Option<String> {
+    pub(crate) fn missing_handover_warning(&self) -> Option<Diagnosis> {
         let found = self.publication.as_ref()?;
         (self.config.create && found.has_own_form && !found.is_ours).then(|| {
-            format!(
+            diagnosis!(
                 "`{}` belongs to {}, so tailpost cannot leave its mark there. If the slot and the checkpoint are both \
-                 lost, the next start looks like a first start, and misses events. Remedy: keep the checkpoint on a \
-                 disk or in a store that lasts. To hand the publication over, use the last section of `tailpost init \
-                 --sql`, or as a superuser, run {} OWNER TO {}",
+                 lost, the next start looks like a first start, and misses events",
                 self.config.publication,
-                quote_identifier(&found.owner),
+                quote_identifier(&found.owner)
+            )
+            .with_remedy(format!(
+                "keep the checkpoint on a disk or in a store that lasts. To hand the publication over, use the last \
+                 section of `tailpost init --sql`, or as a superuser, run {} OWNER TO {}",
                 self.alter_statement_prefix(),
                 self.quoted_role()
-            )
+            ))
         })
     }
 }

@@ -7,7 +7,7 @@
 use tailpost_clients::postgres::PostgresClientError;
 use tailpost_config as config;
 use tailpost_core::position::Lsn;
-use tailpost_core::report::error_text::error_chain;
+use tailpost_core::report::log_failure;
 
 use super::catalog::PublicationFacts;
 use crate::connection::client::ReplicationClient;
@@ -57,7 +57,11 @@ pub(crate) async fn check_publication_predates_slot(
             })
         }
         Err(error) => {
-            tracing::debug!(error = %error_chain(&error), "cannot check whether the publication is older than the slot: decoding a copy of the slot failed");
+            log_failure!(
+                debug,
+                error = error,
+                "cannot check whether the publication is older than the slot: decoding a copy of the slot failed"
+            );
             None
         }
         Ok(_) => None,

@@ -6,6 +6,7 @@ use tailpost_config as config;
 use tailpost_config::{NamePattern, OutboxTable, Severity, SlotKind, UnsuitableColumn};
 use tailpost_core::event::SelectedAs;
 use tailpost_core::position::Lsn;
+use tailpost_core::report::{Diagnosis, Failure, diagnosis};
 use tailpost_core::row::NameCase;
 use tailpost_source::select::ChangeSelector;
 use tailpost_source::table_coverage::TableCoverageResult;
@@ -92,7 +93,7 @@ impl<'a> PublicationCoverage<'a> {
         let mut comparison = self.selected_table_findings();
         comparison
             .faults
-            .extend(self.publication_error().map(|error| error.to_string()));
+            .extend(self.publication_error().map(|error| error.diagnosis()));
         comparison
     }
 
@@ -314,13 +315,13 @@ impl<'a> PublicationCoverage<'a> {
         let mut comparison = TableCoverageResult::default();
         for gap in self.find_uncaptured_tables() {
             match gap {
-                CaptureGap::Fault(error) => comparison.faults.push(error.to_string()),
+                CaptureGap::Fault(error) => comparison.faults.push(error.diagnosis()),
                 CaptureGap::Awaited(pattern) => {
-                    let text = format!(
-                        "no table matches `{pattern}`, which the pipeline lists{}. Remedy: create the table, or remove \
-                         the pattern from the list",
+                    let text = diagnosis!(
+                        "no table matches `{pattern}`, which the pipeline lists{}",
                         pattern.hint_at_similar_table(&self.catalog.all_names)
-                    );
+                    )
+                    .with_remedy("create the table, or remove the pattern from the list");
                     comparison.unmatched.push((pattern.clone(), text));
                 }
             }
@@ -334,22 +335,20 @@ impl<'a> PublicationCoverage<'a> {
         listed.retain(|table| self.published.contains_key(&table.name));
         match self.check_replica_identity(&listed) {
             Ok(()) => {}
-            Err(error) if self.may_alter_publication() => comparison.faults.push(error.to_string()),
-            Err(error) => comparison.warnings.push(error.to_string()),
+            Err(error) if self.may_alter_publication() => comparison.faults.push(error.diagnosis()),
+            Err(error) => comparison.warnings.push(error.diagnosis()),
         }
         comparison
             .warnings
             .extend(self.generated_columns_statement().map(|statement| {
-                format!(
-                    "the server refuses the application's UPDATE of a table with a generated column. Remedy: run \
-                     {statement}"
-                )
+                diagnosis!("the server refuses the application's UPDATE of a table with a generated column")
+                    .with_remedy(format!("run {statement}"))
             }));
         self.report_omitted_operations(&mut comparison);
         comparison
     }
 
-    fn moving_row_warnings(&self) -> BTreeSet<String> {
+    fn moving_row_warnings(&self) -> BTreeSet<Diagnosis> {
         let warnings = self.updated_partition_keys.iter().filter_map(|key| {
             let table = self.catalog.tables.iter().find(|table| table.oid == key.table_id)?;
             let selected = table.selected_own_or_ancestor_name(self.selector)?;
@@ -361,7 +360,7 @@ impl<'a> PublicationCoverage<'a> {
     /// Reports unlogged partitions and child tables, and unlogged tables that a wildcard matches.
     fn report_unlogged_tables(&self, comparison: &mut TableCoverageResult) {
         for table in &self.catalog.tables {
-            let Some(text) = unlogged_relation_error(table).map(|error| error.to_string()) else {
+            let Some(text) = unlogged_relation_error(table).map(|error| error.diagnosis()) else {
                 continue;
             };
             let is_part = !table.ancestors.is_empty();
@@ -381,9 +380,12 @@ impl<'a> PublicationCoverage<'a> {
         let mut unlogged = Vec::new();
         if let Some(found) = self.published.get(&table.name) {
             if let Some(condition) = &found.row_filter {
-                comparison.warnings.push(self.omitted_data_message(&format!(
-                    "rows of {name} that do not match the row filter {condition} never arrive"
-                )));
+                comparison.warnings.push(
+                    self.omitted_data_message(&diagnosis!(
+                        "rows of {name} that do not match the row filter {condition} never arrive"
+                    ))
+                    .into(),
+                );
                 comparison
                     .warnings
                     .extend(self.updates_as_inserts_warning(table, condition));
@@ -394,10 +396,13 @@ impl<'a> PublicationCoverage<'a> {
                 .filter(|column| found.omits_column(column) && !table.generated.contains(column));
             unlogged.extend(left_out.cloned());
             if !unlogged.is_empty() {
-                comparison.warnings.push(self.omitted_data_message(&format!(
-                    "rows of {name} arrive without the columns {}",
-                    unlogged.join(", ")
-                )));
+                comparison.warnings.push(
+                    self.omitted_data_message(&diagnosis!(
+                        "rows of {name} arrive without the columns {}",
+                        unlogged.join(", ")
+                    ))
+                    .into(),
+                );
             }
         }
         unlogged.extend_from_slice(&table.generated);
@@ -417,27 +422,25 @@ impl<'a> PublicationCoverage<'a> {
     }
 
     /// The server sends an UPDATE that moves a row into a row filter as an INSERT, and nothing in the stream tells them apart.
-    fn updates_as_inserts_warning(&self, table: &TableFacts, condition: &str) -> Option<String> {
+    fn updates_as_inserts_warning(&self, table: &TableFacts, condition: &str) -> Option<Diagnosis> {
         self.publication.as_ref().filter(|found| found.updates)?;
         let selected = table.selected_own_or_ancestor_name(self.selector)?;
         let effect = match (self.is_outbox(selected), self.selector.selects_any_ordinary_table()) {
             (true, true) => {
-                "the row is then published as a new event, or is invalid if it lacks its payload. Remedy: remove the \
-                 row filter, or never update the columns that the filter uses"
-                    .to_owned()
+                diagnosis!("the row is then published as a new event, or is invalid if it lacks its payload")
+                    .with_remedy("remove the row filter, or never update the columns that the filter uses")
             }
-            (true, false) => format!(
-                "the row is then published as a new event, or is invalid if it lacks its payload. Remedy: remove the \
-                 row filter, or run {}",
-                self.publish_only_inserts_statement()
-            ),
-            (false, _) => {
-                "likewise, an UPDATE arrives as a DELETE if the row no longer matches. Remedy: remove the row filter \
-                 if you do not want this"
-                    .to_owned()
+            (true, false) => {
+                diagnosis!("the row is then published as a new event, or is invalid if it lacks its payload")
+                    .with_remedy(format!(
+                        "remove the row filter, or run {}",
+                        self.publish_only_inserts_statement()
+                    ))
             }
+            (false, _) => diagnosis!("likewise, an UPDATE arrives as a DELETE if the row no longer matches")
+                .with_remedy("remove the row filter if you do not want this"),
         };
-        Some(format!(
+        Some(diagnosis!(
             "publication `{}` turns an UPDATE into an INSERT if the UPDATE makes a row of {} match the row filter \
              {condition}: {effect}",
             self.config.publication,
@@ -455,22 +458,26 @@ impl<'a> PublicationCoverage<'a> {
         if self.selector.selects_any_ordinary_table() && !left_out.is_empty() {
             let operations = left_out.join(", ");
             let statement = self.add_published_operations_statement(found, &left_out);
-            comparison.warnings.push(self.omitted_data_message(&format!(
-                "the operations {operations} of ordinary tables never arrive. Remedy: {ONCE}, then run {statement}"
-            )));
+            comparison.warnings.push(
+                self.omitted_data_message(
+                    &diagnosis!("the operations {operations} of ordinary tables never arrive")
+                        .with_remedy(format!("{ONCE}, then run {statement}")),
+                )
+                .into(),
+            );
         }
         if self.selector.needs_outbox_updates() && !found.updates {
             let name = &self.config.publication;
             let statement = self.add_published_operations_statement(found, &["update"]);
-            comparison.warnings.push(format!(
-                "`on_update` has no effect, because publication `{name}` does not publish UPDATE. Remedy: {ONCE}, \
-                 then run {statement}"
-            ));
+            comparison.warnings.push(
+                diagnosis!("`on_update` has no effect, because publication `{name}` does not publish UPDATE")
+                    .with_remedy(format!("{ONCE}, then run {statement}")),
+            );
         }
     }
 
-    fn omitted_data_message(&self, part: &str) -> String {
-        format!("publication `{}` omits some data: {part}", self.config.publication)
+    fn omitted_data_message(&self, part: &Diagnosis) -> Diagnosis {
+        diagnosis!("publication `{}` omits some data: {part}", self.config.publication)
     }
 }
 
@@ -490,13 +497,13 @@ fn large_object_columns(table: &TableFacts) -> Vec<UnsuitableColumn> {
     let columns = table.large_objects.iter().map(|name| UnsuitableColumn {
         name: name.clone(),
         severity: Severity::FailsCheck,
-        description: format!(
-            "of type `oid`, so a record gets the number of a large object instead of its content. Remedy: let the \
-             application write text or bytes (in Hibernate, remove @Lob), and for text run ALTER TABLE {} ALTER \
-             COLUMN {column} TYPE text USING convert_from(lo_get({column}), 'UTF8')",
-            table.name.quoted(),
-            column = quote_identifier(name)
-        ),
+        description: diagnosis!("of type `oid`, so a record gets the number of a large object instead of its content")
+            .with_remedy(format!(
+                "let the application write text or bytes (in Hibernate, remove @Lob), and for text run ALTER TABLE {} \
+                 ALTER COLUMN {column} TYPE text USING convert_from(lo_get({column}), 'UTF8')",
+                table.name.quoted(),
+                column = quote_identifier(name)
+            )),
     });
     columns.collect()
 }

@@ -16,19 +16,18 @@ mod revision;
 mod statements;
 pub(crate) mod temporary;
 
-use tailpost_backfill::ExistingRowsDecision;
-use tailpost_config as config;
-use tailpost_core::report::error_text::error_chain;
-use tailpost_core::report::finding::Finding;
-use tailpost_source::RecoveryOverride;
-use tailpost_source::select::ChangeSelector;
-
 use self::admin_setup::check_can_create_publication;
 pub(crate) use self::catalog::query_catalog_fingerprint;
 use self::coverage::CaptureGap;
 pub(crate) use self::coverage::PublicationCoverage;
 use super::connection::control::ControlConnection;
 use super::error::PostgresError;
+use tailpost_backfill::ExistingRowsDecision;
+use tailpost_config as config;
+use tailpost_core::report::finding::Finding;
+use tailpost_core::report::{Failure, diagnosis};
+use tailpost_source::RecoveryOverride;
+use tailpost_source::select::ChangeSelector;
 
 /// Creates the publication if it is missing, and refuses a start that would miss a selected table.
 ///
@@ -141,11 +140,9 @@ pub(crate) async fn check_publication(
         (None, _) if !config.create => Finding::bad(
             SUBJECT,
             match coverage.create_publication_sql() {
-                Ok(statement) => format!(
-                    "`{name}` does not exist, and the pipeline file has `create: false`. Remedy: before you create the \
-                     slot, run {statement}"
-                ),
-                Err(error) => error_chain(&error),
+                Ok(statement) => diagnosis!("`{name}` does not exist, and the pipeline file has `create: false`")
+                    .with_remedy(format!("before you create the slot, run {statement}")),
+                Err(error) => error.diagnosis(),
             },
         ),
         (None, _) if !is_first_start => {
@@ -155,16 +152,16 @@ pub(crate) async fn check_publication(
                     publication: name.clone(),
                     remedy,
                 });
-            Finding::bad(SUBJECT, error_chain(&lost.unwrap_or_else(|error| error)))
+            Finding::bad(SUBJECT, lost.unwrap_or_else(|error| error).diagnosis())
         }
         (None, _) => match check_can_create_publication(control, &coverage).await {
             Ok(()) => Finding::good(
                 SUBJECT,
                 format!("`{name}` does not exist; tailpost creates it at the pipeline's first start"),
             ),
-            Err(error) => Finding::bad(SUBJECT, error_chain(&error)),
+            Err(error) => Finding::bad(SUBJECT, error.diagnosis()),
         },
-        (Some(_), Some(error)) => Finding::bad(SUBJECT, error_chain(&error)),
+        (Some(_), Some(error)) => Finding::bad(SUBJECT, error.diagnosis()),
         (Some(_), None) if addable.is_empty() => {
             Finding::good(SUBJECT, format!("`{name}` has all tables that the pipeline lists"))
         }

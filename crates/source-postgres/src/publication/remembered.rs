@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use tailpost_core::position::ReaderIdentity;
+use tailpost_core::report::{diagnosis, log_failure};
 use tailpost_core::row::NameCase;
 use tailpost_core::scope::Scope;
 use tailpost_source::table_coverage::renamed_outboxes::warn_former_outbox_is_not_published;
@@ -124,11 +125,14 @@ impl WatchedOutboxes {
 
     pub(crate) fn warn_of_unpublished_tables(&self) {
         if !self.unpublished.is_empty() {
-            tracing::warn!(
-                tables = self.unpublished.join(", "),
-                "former outboxes have left the publication, so their new rows are not published. Remedy: if they still \
-                 get events, add them to `outbox.tables` and to the publication; otherwise drop them, or start once with \
-                 --accept-gap"
+            log_failure!(
+                warn,
+                diagnosis!("former outboxes have left the publication, so their new rows are not published")
+                    .with_remedy(
+                        "if they still get events, add them to `outbox.tables` and to the publication; otherwise drop \
+                         them, or start once with --accept-gap"
+                    ),
+                tables = self.unpublished.join(", ")
             );
         }
     }

@@ -3,6 +3,7 @@
 use std::pin::pin;
 use std::time::Duration;
 
+use tailpost_core::report::{Diagnosis, diagnosis};
 use tailpost_core::status::SourceStatus;
 use tokio::time::timeout;
 
@@ -73,11 +74,11 @@ impl StartStep {
             time_limit *= 2;
             let reason = self.explain_wait(&mut idle).await;
             drop(obstacle);
-            obstacle = Some(source_status.report_why_start_waits(reason));
+            obstacle = Some(source_status.report_why_start_waits(reason.into()));
         }
     }
 
-    async fn explain_wait(self, idle: &mut IdleConnection<'_>) -> String {
+    async fn explain_wait(self, idle: &mut IdleConnection<'_>) -> Diagnosis {
         let (cause, sql) = match self {
             Self::Publication => (
                 "the set-up of the publication waits, probably for a lock on a table",
@@ -89,14 +90,14 @@ impl StartStep {
                 OPEN_TRANSACTIONS,
             ),
             Self::SlotOnStandby => {
-                return "the creation of the replication slot on this standby waits until the primary logs its open \
-                        transactions. Remedy: run SELECT pg_log_standby_snapshot() on the primary"
-                    .to_owned();
+                return diagnosis!(
+                    "the creation of the replication slot on this standby waits until the primary logs its open \
+                     transactions"
+                )
+                .with_remedy("run SELECT pg_log_standby_snapshot() on the primary");
             }
         };
-        format!(
-            "{cause}{}. Remedy: end any transaction that hangs",
-            idle.query_text_and_wrap_in_parentheses(sql).await
-        )
+        diagnosis!("{cause}{}", idle.query_text_and_wrap_in_parentheses(sql).await)
+            .with_remedy("end any transaction that hangs")
     }
 }

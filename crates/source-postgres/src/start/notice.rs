@@ -2,6 +2,7 @@
 
 use tailpost_config as config;
 use tailpost_config::PostgresStart;
+use tailpost_core::report::{Diagnosis, diagnosis};
 
 use super::ownership::SlotAdmission;
 use crate::connection::control::SlotFacts;
@@ -14,15 +15,15 @@ pub(crate) fn no_checkpoint_notice(
     admission: &SlotAdmission,
     slot: Option<&SlotFacts>,
     start: PostgresStart,
-) -> Option<String> {
+) -> Option<Diagnosis> {
     let name = &config.slot;
     let publication = &config.publication;
     let Some(confirmed) = slot.and_then(|slot| slot.confirmed) else {
         return (!coverage.can_record_slot_reader()).then(|| {
-            format!(
-                "this is a first start, because there is no checkpoint and no slot `{name}`: the pipeline sends the log's \
-                 events from now on. tailpost can leave no mark on publication `{publication}`, so only a checkpoint \
-                 that lasts can show that the slot was lost"
+            diagnosis!(
+                "this is a first start, because there is no checkpoint and no slot `{name}`: the pipeline sends the \
+                 log's events from now on. tailpost can leave no mark on publication `{publication}`, so only a \
+                 checkpoint that lasts can show that the slot was lost"
             )
         });
     };
@@ -31,21 +32,24 @@ pub(crate) fn no_checkpoint_notice(
             let unknown = admission.reached.filter(|reached| *reached < confirmed).map(|reached| {
                 format!(". If somebody else has moved the slot, the events from {reached} to {confirmed} are missing")
             });
-            format!(
+            diagnosis!(
                 "the pipeline has no checkpoint, but {place} shows that it has run before: it continues at its slot's \
                  position, so the last events can arrive again{}",
                 unknown.unwrap_or_default()
             )
         }
-        (None, PostgresStart::Latest) => format!(
+        (None, PostgresStart::Latest) => diagnosis!(
             "slot `{name}` is older than publication `{publication}`, so it cannot be read, and `start: latest` skips \
              its events from {confirmed} up to now"
         ),
-        (None, PostgresStart::Earliest | PostgresStart::Lsn(_)) => format!(
-            "the pipeline has no checkpoint, and takes over slot `{name}` at {confirmed}. Nothing shows whose slot that \
-             is. Remedy: if another pipeline or program still needs it, give this pipeline its own `slot`{}",
+        (None, PostgresStart::Earliest | PostgresStart::Lsn(_)) => diagnosis!(
+            "the pipeline has no checkpoint, and takes over slot `{name}` at {confirmed}. Nothing shows whose slot \
+             that is"
+        )
+        .with_remedy(format!(
+            "if another pipeline or program still needs it, give this pipeline its own `slot`{}",
             describe_possible_outboxes(coverage)
-        ),
+        )),
     })
 }
 

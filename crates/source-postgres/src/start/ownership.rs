@@ -1,23 +1,5 @@
 //! Decides whether the slot and the checkpoint are this pipeline's, and where a start without a checkpoint begins.
 
-use std::collections::BTreeSet;
-
-use tailpost_clients::postgres::PostgresClientError;
-use tailpost_clients::postgres::login::application_name;
-use tailpost_config as config;
-use tailpost_config::PostgresStart;
-use tailpost_core::position::{
-    Landmark, LogPosition, Lsn, Position, PostgresPosition, PublicationRevision, SlotIdentity,
-};
-use tailpost_core::report::error_text::error_chain;
-use tailpost_core::scope::Scope;
-use tailpost_source::RecoveryOverride;
-use tailpost_source::ownership::{
-    ApprovedStart, EarlierRuns, IdentityLocks, LockHolder, OwnerEvidence, PipelineIdentity, RECHECK_DELAY,
-};
-use tailpost_stores::earlier_runs::{EarlierRunTrace, StateFileKind};
-use tokio::time::sleep;
-
 use super::decision::{BusySlot, SlotEvidence, SlotRules, start_in_slot};
 use super::setup::{ClusterFacts, StartSettings, check_same_server, slot_failover_advice};
 use crate::connection::client::ReplicationClient;
@@ -26,6 +8,22 @@ use crate::error::PostgresError;
 use crate::publication::age::check_publication_predates_slot;
 use crate::publication::readers;
 use crate::publication::remembered::WatchedOutboxes;
+use std::collections::BTreeSet;
+use tailpost_clients::postgres::PostgresClientError;
+use tailpost_clients::postgres::login::application_name;
+use tailpost_config as config;
+use tailpost_config::PostgresStart;
+use tailpost_core::position::{
+    Landmark, LogPosition, Lsn, Position, PostgresPosition, PublicationRevision, SlotIdentity,
+};
+use tailpost_core::report::{Diagnosis, log_failure};
+use tailpost_core::scope::Scope;
+use tailpost_source::RecoveryOverride;
+use tailpost_source::ownership::{
+    ApprovedStart, EarlierRuns, IdentityLocks, LockHolder, OwnerEvidence, PipelineIdentity, RECHECK_DELAY,
+};
+use tailpost_stores::earlier_runs::{EarlierRunTrace, StateFileKind};
+use tokio::time::sleep;
 
 /// A pipeline that wants to read its slot on one server.
 #[derive(Clone, Copy)]
@@ -45,7 +43,7 @@ pub(crate) struct SlotAdmission {
     /// The furthest position that this earlier run is known to have reached.
     pub(crate) reached: Option<Lsn>,
     /// A description of the gap that the operator accepted, if any.
-    pub(crate) gap: Option<String>,
+    pub(crate) gap: Option<Diagnosis>,
     /// The publication's state when the pipeline last looked.
     pub(crate) revision: Option<PublicationRevision>,
     /// The patterns of that time.
@@ -302,7 +300,11 @@ pub(crate) async fn take_identity_locks(
         .await
     {
         Err(error @ PostgresError::Client(PostgresClientError::Server { .. })) => {
-            tracing::debug!(error = %error_chain(&error), "cannot take the locks by which a stand-by knows this pipeline");
+            log_failure!(
+                debug,
+                error = error,
+                "cannot take the locks by which a stand-by knows this pipeline"
+            );
             Ok(())
         }
         result => result.map(drop),

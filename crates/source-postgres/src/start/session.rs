@@ -1,19 +1,5 @@
 //! Opens a replication stream: chooses the server, checks the slot and the publication, and finds the start position.
 
-use std::sync::Arc;
-
-use tailpost_backfill::ExistingRowsDecision;
-use tailpost_clients::postgres::PostgresClientError;
-use tailpost_config as config;
-use tailpost_config::PostgresStart;
-use tailpost_core::position::{Landmark, Lsn, Position, PostgresPosition};
-use tailpost_core::report::error_text::error_chain;
-use tailpost_core::scope::Scope;
-use tailpost_core::status::SourceStatus;
-use tailpost_source::backfill_plan::BackfillPlan;
-use tailpost_source::select::ChangeSelector;
-use tailpost_source::{LogChannel, PositionOrTraces, RecoveryOverride, SourceError, checkpoint_to_source_position};
-
 use super::decision::{catch_up_with_copied_slot, describe_accepted_gap};
 use super::long_wait::{IdleConnection, StartStep};
 use super::ownership::{SlotAdmission, SlotOwnershipCheck};
@@ -33,6 +19,18 @@ use crate::publication::{PublicationCoverage, readers};
 use crate::stream::socket::ReplicationSocket;
 use crate::stream::starter::ReplicationStarter;
 use crate::{PostgresSource, SlotReader, publication};
+use std::sync::Arc;
+use tailpost_backfill::ExistingRowsDecision;
+use tailpost_clients::postgres::PostgresClientError;
+use tailpost_config as config;
+use tailpost_config::PostgresStart;
+use tailpost_core::position::{Landmark, Lsn, Position, PostgresPosition};
+use tailpost_core::report::{Diagnosis, log_failure};
+use tailpost_core::scope::Scope;
+use tailpost_core::status::SourceStatus;
+use tailpost_source::backfill_plan::BackfillPlan;
+use tailpost_source::select::ChangeSelector;
+use tailpost_source::{LogChannel, PositionOrTraces, RecoveryOverride, SourceError, checkpoint_to_source_position};
 
 /// A started replication stream, with its control connection.
 #[derive(Debug)]
@@ -53,7 +51,7 @@ pub(crate) struct StreamStart {
     /// The operator's flag, if it has taken effect.
     pub(crate) recovery: RecoveryOverride,
     /// A description of the gap in the log that the operator accepted, if any.
-    pub(crate) gap: Option<String>,
+    pub(crate) gap: Option<Diagnosis>,
     /// The earlier patterns that the pipeline file lacks.
     pub(crate) left_out: Scope,
     /// Whether the stream starts at the slot's position although `start` is `latest`.
@@ -321,8 +319,8 @@ impl StreamOpener<'_> {
         let is_unexplained = from.is_none() && gap.is_none() && !self.source.identity.is_temporary_reader();
         let notice = is_unexplained
             .then(|| notice::no_checkpoint_notice(config, &coverage, &admission, slot.as_ref(), wanted.start));
-        for warning in notice.flatten().into_iter().chain(risk) {
-            tracing::warn!("{warning}");
+        for warning in notice.flatten().into_iter().chain(risk.map(Diagnosis::from)) {
+            log_failure!(warn, warning);
         }
         let applying = self.apply_admission(reached, admission, &coverage, gap.is_some(), &mut position);
         let (left_out, earlier_outboxes) = Box::pin(applying).await;
@@ -553,7 +551,11 @@ impl StreamOpener<'_> {
         if let Some(read_by) = position.read_by.as_ref().filter(|_| coverage.may_alter_publication())
             && let Err(error) = readers::record_slot_reader(control, name, position.system_identifier, read_by).await
         {
-            tracing::warn!(error = %error_chain(&error), "the server does not show which pipeline reads the slot");
+            log_failure!(
+                warn,
+                error = error,
+                "the server does not show which pipeline reads the slot"
+            );
         }
     }
 
@@ -582,7 +584,7 @@ impl StreamOpener<'_> {
             report: &self.source.report,
             source_status: &self.source_status,
         };
-        let report_obstacles = |obstacles: Vec<String>| {
+        let report_obstacles = |obstacles: Vec<Diagnosis>| {
             obstacles
                 .into_iter()
                 .for_each(|text| self.source.report.report_missed_events(&self.source_status, text));

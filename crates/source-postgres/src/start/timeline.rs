@@ -129,6 +129,7 @@ pub(crate) fn convert_to_server_timeline(
 mod tests {
     use proptest::prelude::*;
     use tailpost_core::position::Partial;
+    use tailpost_core::report::Failure;
 
     use super::*;
 
@@ -215,7 +216,7 @@ mod tests {
     #[test]
     fn events_delivered_past_a_timeline_switch_give_an_error_with_the_lsns_and_timelines() {
         let error = convert_to_server_timeline(&saved(1, 0x180, 0x101), &server(3)).expect_err("events were relayed");
-        let text = error.to_string();
+        let text = error.diagnosis().line();
         for fact in ["0/101", "timeline 1", "timeline 3", "0/100", "--accept-gap"] {
             assert!(text.contains(fact), "`{fact}`: {text}");
         }
@@ -244,7 +245,10 @@ mod tests {
         };
         let error = convert_to_server_timeline(&saved(1, 0x10, 0), &strange).expect_err("no ancestor");
         assert!(
-            error.to_string().contains("not in the server's timeline history"),
+            error
+                .diagnosis()
+                .line()
+                .contains("not in the server's timeline history"),
             "{error}"
         );
         let unreadable = ClusterFacts {
@@ -252,7 +256,7 @@ mod tests {
             ..server(3)
         };
         let error = convert_to_server_timeline(&saved(1, 0x10, 0), &unreadable).expect_err("no history");
-        assert!(error.to_string().contains("could not be read: gone"), "{error}");
+        assert!(error.diagnosis().line().contains("could not be read: gone"), "{error}");
         // The history is not needed on the same timeline.
         assert!(convert_to_server_timeline(&saved(3, 0x10, 0), &unreadable).is_ok());
     }

@@ -21,6 +21,7 @@ use socket::{BACKLOG_LAG, ReplicationSocket, STATUS_INTERVAL, peek_frame_tag_and
 use starter::ReplicationStarter;
 use tailpost_core::batch::LogBatch;
 use tailpost_core::position::{EventPosition, Lsn};
+use tailpost_core::report::{Failure, log_failure};
 use tailpost_core::status::SourceEvidence;
 use tailpost_core::time::timer::sleep_until_or_forever;
 use tailpost_source::{LogChannel, TableCoverageReport};
@@ -321,8 +322,12 @@ impl WalStream {
         error: PostgresError,
         log: &mut LogChannel,
     ) -> Result<WalStreamEnd, PostgresError> {
-        tracing::warn!(error = %error, "database connection closed until there is room in the in-flight window");
-        log.source_status.set_waiting(error.to_string());
+        log_failure!(
+            warn,
+            error = error,
+            "database connection closed until there is room in the in-flight window"
+        );
+        log.source_status.set_waiting(error.diagnosis());
         self.link.close().await;
         tokio::select! {
             biased; // a stop ends the wait: the batch will be read again
@@ -376,8 +381,12 @@ impl WalStream {
             None | Some(WalsenderState::AtWork) => Ok(()),
             Some(WalsenderState::HeldBack(reason)) => {
                 self.troubled = true;
-                if log.source_status.set_stall_reason(Some(reason.clone())) {
-                    tracing::warn!(reason, "the server sends no changes although its log advances");
+                if log.source_status.set_stall_reason(Some(reason.clone().into())) {
+                    log_failure!(
+                        warn,
+                        reason = reason,
+                        "the server sends no changes although its log advances"
+                    );
                 }
                 Ok(())
             }
@@ -388,7 +397,7 @@ impl WalStream {
                     received: self.assembler.fully_processed_lsn(),
                     pid: self.link.pid(),
                 };
-                log.source_status.set_stall_reason(Some(error.to_string()));
+                log.source_status.set_stall_reason(Some(error.diagnosis()));
                 Err(error)
             }
         }

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use tailpost_clients::postgres::login::application_name;
 use tailpost_config::PostgresDsn;
+use tailpost_core::report::{Diagnosis, diagnosis};
 
 use crate::connection::control::ControlConnection;
 use crate::error::PostgresError;
@@ -23,15 +24,15 @@ const MIN_WAIT: Duration = Duration::from_secs(5);
 pub(crate) async fn synchronous_standby_warning(
     control: &ControlConnection,
     dsn: &PostgresDsn,
-) -> Result<Option<String>, PostgresError> {
+) -> Result<Option<Diagnosis>, PostgresError> {
     let setting = control.query_setting("synchronous_standby_names").await?;
     Ok(standby_names_may_match(&setting, application_name(dsn)).then(|| {
-        format!(
+        diagnosis!(
             "synchronous_standby_names = '{setting}' also matches tailpost. No commit waits for tailpost, but \
              tailpost can then confirm its position only by reconnecting, about once a minute, so the server keeps \
-             more log. Remedy: list only the real standbys, for example synchronous_standby_names = 'ANY 1 (node1, \
-             node2)'"
+             more log"
         )
+        .with_remedy("list only the real standbys, for example synchronous_standby_names = 'ANY 1 (node1, node2)'")
     }))
 }
 

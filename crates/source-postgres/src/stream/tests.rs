@@ -9,6 +9,7 @@ use tailpost_config::PrefixPattern;
 use tailpost_core::batch::LogBatch;
 use tailpost_core::event::Change;
 use tailpost_core::position::{Position, PostgresPosition};
+use tailpost_core::report::Failure;
 use tailpost_core::status::{PipelineStatus, SourceStatus, State};
 use tailpost_source::BatchSender;
 use tailpost_source::select::ChangeSelector;
@@ -358,10 +359,10 @@ async fn a_protocol_violation_halts_with_an_error_that_describes_it() {
         let error = start(4).error_after(&bytes).await;
         assert_eq!(
             error.recovery_action(),
-            tailpost_source::RecoveryAction::Halt,
+            tailpost_core::report::RecoveryAction::Halt,
             "{error}"
         );
-        let text = tailpost_core::report::error_text::error_chain(&error);
+        let text = error.diagnosis().line();
         assert!(text.contains(expected), "{text}");
     }
 }
@@ -373,7 +374,7 @@ async fn a_publication_newer_than_the_position_halts_and_suggests_accept_gap() {
     for bytes in [frame(b'E', missing), frame(b'N', skipped)] {
         let error = start(4).error_after(&bytes).await;
         assert!(matches!(error, PostgresError::PublicationTooYoung { .. }), "{error}");
-        assert!(error.to_string().contains("--accept-gap"), "{error}");
+        assert!(error.diagnosis().line().contains("--accept-gap"), "{error}");
     }
 }
 
@@ -414,7 +415,7 @@ async fn a_stream_ended_by_the_server_gives_a_retryable_shutdown_error() {
     for farewell in [frame(b'c', b""), frame(b'C', b"COPY 0\0")] {
         let error = start(4).error_after(&farewell).await;
         assert!(matches!(error, PostgresError::ShuttingDown), "{error}");
-        assert_eq!(error.recovery_action(), tailpost_source::RecoveryAction::Retry);
+        assert_eq!(error.recovery_action(), tailpost_core::report::RecoveryAction::Retry);
     }
 }
 
@@ -458,7 +459,7 @@ impl Peer {
 
     fn ready(&self) -> Result<(), String> {
         self.status.enter_state(State::Streaming);
-        self.status.snapshot().ready
+        self.status.snapshot().ready.map_err(|why| why.line())
     }
 }
 
@@ -469,8 +470,11 @@ async fn an_idle_walsender_with_growing_wal_causes_a_retry_and_fails_readiness()
     let status = std::sync::Arc::clone(&peer.status);
     let error = peer.ended(WalsenderState::Waits).await;
     assert!(matches!(error, PostgresError::NoProgress { .. }), "{error}");
-    assert_eq!(error.recovery_action(), tailpost_source::RecoveryAction::Retry);
-    assert_eq!(status.snapshot().ready, Err(error.to_string()));
+    assert_eq!(error.recovery_action(), tailpost_core::report::RecoveryAction::Retry);
+    assert_eq!(
+        status.snapshot().ready.map_err(|why| why.line()),
+        Err(error.diagnosis().line())
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -498,7 +502,7 @@ async fn the_stream_stays_open_while_the_walsender_advances_or_is_busy() {
 #[tokio::test(start_paused = true)]
 async fn a_walsender_waiting_for_a_standby_stays_connected_and_fails_readiness_until_data_arrives() {
     let mut peer = start(4).opened().await;
-    let held_back = WalsenderState::HeldBack("a standby is away".to_owned());
+    let held_back = WalsenderState::HeldBack("a standby is away".into());
     peer.seconds(300, &held_back, |_| Some(keep_alive(1, false))).await;
     assert_eq!(peer.ready(), Err("a standby is away".to_owned()));
     peer.server.write_all(&message(50, "outbox", b"{}")).await.unwrap();

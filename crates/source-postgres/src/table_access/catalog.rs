@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use tailpost_config as config;
 use tailpost_core::event::SelectedAs;
+use tailpost_core::report::{Diagnosis, diagnosis};
 use tailpost_core::row::{Column, ColumnKind, NameCase, Table};
 use tailpost_source::SqlDialect;
 use tailpost_source::select::ChangeSelector;
@@ -115,7 +116,7 @@ struct TableHierarchy<'a> {
 }
 
 impl TableHierarchy<'_> {
-    fn unreadable_reason(&self, published: &PublishedTables) -> Option<&'static str> {
+    fn unreadable_reason(&self, published: &PublishedTables) -> Option<Diagnosis> {
         let is_limited = |child: &&TableFacts| {
             published.get(&child.name).is_some_and(|published| {
                 let mut columns = child.columns.iter().filter(|name| !child.generated.contains(name));
@@ -124,11 +125,14 @@ impl TableHierarchy<'_> {
         };
         if !self.parent.partitioned && !self.children.is_empty() {
             Some(
-                "other tables inherit from it, and its primary key does not cover them. Remedy: select the child \
-                 tables instead",
+                diagnosis!("other tables inherit from it, and its primary key does not cover them")
+                    .with_remedy("select the child tables instead"),
             )
         } else if self.children.iter().any(is_limited) {
-            Some("the publication filters its partitions. Remedy: set publish_via_partition_root = true")
+            Some(
+                diagnosis!("the publication filters its partitions")
+                    .with_remedy("set publish_via_partition_root = true"),
+            )
         } else {
             None
         }
@@ -168,8 +172,10 @@ fn describe_table(
         match table.column_index(column) {
             Some(at) => key.push(at),
             None => {
-                obstacle =
-                    Some("the log lacks a column of its primary key. Remedy: add that column to the publication");
+                obstacle = Some(
+                    diagnosis!("the log lacks a column of its primary key")
+                        .with_remedy("add that column to the publication"),
+                );
             }
         }
     }
@@ -210,6 +216,6 @@ fn describe_table(
         hides_rows: traits.hides_rows,
         is_readable: traits.is_granted && !traits.hides_rows,
         published: own.and_then(|own| own.row_filter.clone()),
-        obstacle: obstacle.map(str::to_owned),
+        obstacle,
     }
 }

@@ -2,6 +2,7 @@
 
 use async_trait::async_trait;
 use jiff::{SignedDuration, Timestamp};
+use tailpost_core::report::{ACCOUNT, diagnosis};
 use tailpost_core::row::ColumnKind;
 use tailpost_source::select::ChangeSelector;
 use tailpost_source::{SourceError, TableError, TimeRange};
@@ -70,12 +71,12 @@ impl PostgresTableConnection {
             name.is_some_and(|(schema, name)| selector.table_role(schema, name).is_some())
         };
         let reason = if !first_cell::<bool>(&rows, ACTION)? {
-            "it is not partitioned by the range of its time column. Remedy: if its partition key is a time, name it in \
-             `cleanup.column`, and otherwise remove `drop_partitions`"
-                .to_owned()
+            diagnosis!("it is not partitioned by the range of its time column").with_remedy(
+                "if its partition key is a time, name it in `cleanup.column`, and otherwise remove `drop_partitions`",
+            )
         } else if column_value(row, 1, ACTION)? {
-            "it has a default partition, so writers would have to wait for a detach. Remedy: remove `drop_partitions`"
-                .to_owned()
+            diagnosis!("it has a default partition, so writers would have to wait for a detach")
+                .with_remedy("remove `drop_partitions`")
         } else if !column_value::<bool>(row, 2, ACTION)? {
             let owners = "SELECT string_agg(DISTINCT relowner::regrole::text, ', ') FROM pg_partition_tree($1::text::regclass) \
                           JOIN pg_class c ON c.oid = relid WHERE NOT pg_has_role(relowner, 'USAGE')";
@@ -83,17 +84,13 @@ impl PostgresTableConnection {
                 &self.control.query_rows(ACTION, owners, &[&table.quoted]).await?,
                 ACTION,
             )?;
-            format!(
-                "the DSN's role does not own it and all its partitions. Remedy: remove `drop_partitions`, or run GRANT \
-                 {owners} to the DSN's user"
-            )
+            diagnosis!("the DSN's role does not own it and all its partitions")
+                .with_remedy(format!("remove `drop_partitions`, or run GRANT {owners} TO {ACCOUNT}"))
         } else if table.published.is_some() {
-            "the publication leaves out some of its rows. Remedy: remove `drop_partitions`".to_owned()
+            diagnosis!("the publication leaves out some of its rows").with_remedy("remove `drop_partitions`")
         } else if let Some(partition) = table.partitions.iter().find(is_selected) {
-            format!(
-                "the source also selects `{partition}`, and would publish it again once it is detached. Remedy: \
-                 select only the parent"
-            )
+            diagnosis!("the source also selects `{partition}`, and would publish it again once it is detached")
+                .with_remedy("select only the parent")
         } else {
             return Ok(Some(column_value(row, 3, ACTION)?));
         };

@@ -2,6 +2,7 @@
 
 use tailpost_config::MysqlStart;
 use tailpost_core::position::{ClusterTime, LogPosition, Lsn, Position};
+use tailpost_core::report::Failure;
 
 use crate::SourceError;
 
@@ -13,7 +14,7 @@ pub enum GivenPosition {
     Oplog(ClusterTime),
 }
 
-#[derive(Debug, thiserror::Error)]
+#[derive(Debug, thiserror::Error, Failure)]
 pub enum GivenPositionError {
     #[error(transparent)]
     Source(#[from] SourceError),
@@ -31,14 +32,12 @@ pub enum GivenPositionError {
     #[error("LSN {lsn} is after the end of the server's WAL: expected {end} or an earlier LSN")]
     BeyondLog { lsn: Lsn, end: Lsn },
     #[error(
-        "LSN {lsn} is before the position of slot `{slot}`, and a slot cannot go back: expected {start} or a later LSN. \
-         Remedy: send published events again with `tailpost replay`"
+        "LSN {lsn} is before the position of slot `{slot}`, and a slot cannot go back: expected {start} or a later LSN"
     )]
+    #[remedy("send published events again with `tailpost replay`")]
     BeforeSlot { lsn: Lsn, slot: String, start: Lsn },
-    #[error(
-        "the server cannot send its WAL from LSN {lsn}, because slot `{slot}` is missing or invalid. Remedy: run \
-         `tailpost check`, which says how this pipeline can start"
-    )]
+    #[error("the server cannot send its WAL from LSN {lsn}, because slot `{slot}` is missing or invalid")]
+    #[remedy("run `tailpost check`, which says how this pipeline can start")]
     NoSlot { lsn: Lsn, slot: String },
 }
 

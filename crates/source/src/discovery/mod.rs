@@ -4,6 +4,7 @@ mod table;
 
 pub use table::{FoundColumn, FoundTable, RowGroup, StoredType};
 use tailpost_core::position::{BinlogCoordinates, ClusterTime};
+use tailpost_core::report::Diagnosis;
 
 /// The message prefix or the table's name of a new outbox.
 pub const NEW_OUTBOX: &str = "outbox";
@@ -56,7 +57,7 @@ pub struct ServerSetup {
     pub owner: Option<String>,
     /// The comment that begins the script's current section, until a missing statement has taken it.
     heading: Option<String>,
-    pub other_steps: Vec<String>,
+    pub other_steps: Vec<Diagnosis>,
     /// SQL that the pipeline can do without, as the reason for it and the statement.
     pub offered: Vec<(&'static str, String)>,
     /// The pipeline's slot, if it exists already.

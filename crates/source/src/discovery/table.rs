@@ -1,6 +1,7 @@
 //! A table as the catalog describes it, in the same terms for all databases.
 
 use bytes::Bytes;
+use tailpost_core::report::Diagnosis;
 
 #[derive(Debug, Clone, Default)]
 pub struct FoundTable {
@@ -23,7 +24,7 @@ pub struct FoundTable {
     /// Whether this is a collection of MongoDB.
     pub has_documents: bool,
     /// A problem with the values in the samples.
-    pub warning: Option<&'static str>,
+    pub warning: Option<Diagnosis>,
 }
 
 #[derive(Debug, Clone)]

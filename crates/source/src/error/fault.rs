@@ -1,5 +1,7 @@
 //! What an error means for the pipeline.
 
+use tailpost_core::report::RecoveryAction;
+
 /// Each error type gives its faults in one `match` without a wildcard. So a new error does not compile until somebody has
 /// decided what it means.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -19,21 +21,6 @@ pub struct Fault {
     pub has_whole_remedy: bool,
     /// Whether the server has refused a query for lack of a right on its table.
     pub is_table_denied: bool,
-}
-
-/// How the pipeline reacts to an error of its source.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum RecoveryAction {
-    /// The error may be temporary: retry with back-off.
-    Retry,
-    /// The source disconnected because the pipeline was full: reconnect as soon as there is room.
-    RetryWhenThereIsRoom,
-    /// Another instance is reading the source: retry at a fixed interval, ready to take over.
-    StandBy,
-    /// A reader that is not known to be this pipeline has the source: retry at a fixed interval.
-    WaitForReader,
-    /// The error is permanent: stop until an operator acts.
-    Halt,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

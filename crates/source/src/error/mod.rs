@@ -5,15 +5,13 @@ pub(crate) mod ownership;
 mod remedies;
 mod table;
 
+pub use fault::{Fault, GapKind};
+pub use remedies::{Remedies, RemedyKind};
 use std::any::Any;
 use std::error::Error;
-
-pub use fault::{Fault, GapKind, RecoveryAction};
-pub use remedies::{Remedies, RemedyKind};
 pub use table::TableError;
 use tailpost_core::position::RecoveryFlag;
-use tailpost_core::report::diagnosis::Diagnosis;
-use tailpost_core::report::error_text::error_chain;
+use tailpost_core::report::{Diagnosis, Failure};
 
 pub use crate::error::ownership::OwnershipError;
 
@@ -22,14 +20,15 @@ pub const REUSED_IDS: &str =
     "a restored counter repeats ids, so first give a sink that drops repeats a new `id_prefix`";
 
 /// The error type of one source.
-pub trait DatabaseError: Error + Any + Send + Sync {
+pub trait DatabaseError: Error + Failure + Any + Send + Sync {
     fn fault(&self) -> Fault;
 
     /// The whole remedy of an error that a flag can pass; empty for any other error.
     fn remedies(&self) -> Remedies;
 }
 
-#[derive(Debug, thiserror::Error)]
+#[derive(Debug, thiserror::Error, Failure)]
+#[recovery(self.fault().action)]
 pub enum SourceError {
     #[error(transparent)]
     Database(Box<dyn DatabaseError>),
@@ -44,22 +43,21 @@ pub enum SourceError {
     Ended,
     #[error(transparent)]
     Ownership(#[from] Box<OwnershipError>),
-    #[error(
-        "{reason}. This start has {flag}, but that flag has been used. Remedy: give {flag}={number} to use it once more"
-    )]
+    #[error("{}. This start has {flag}, but that flag has been used", reason.cause())]
+    #[remedy("give {flag}={number} to use it once more")]
     FlagUsed {
-        reason: String,
+        reason: Diagnosis,
         flag: RecoveryFlag,
         number: u32,
     },
     #[error("--dev does not run beside a real pipeline with the same name, and {0}")]
     RealPipeline(String),
     /// A halt that `run --dev` waits out.
-    #[error("{0}")]
-    Awaited(String),
+    #[error("{}", .0.cause())]
+    Awaited(Diagnosis),
     /// A halt whose text has further advice.
-    #[error("{text}")]
-    Explained { text: String, may_be_overtaken: bool },
+    #[error("{}", text.cause())]
+    Explained { text: Diagnosis, may_be_overtaken: bool },
 }
 
 impl Error for Box<dyn DatabaseError> {
@@ -103,16 +101,14 @@ impl SourceError {
 
     /// The error's text without the ways that give events up.
     pub fn describe_without_flags(&self) -> Diagnosis {
-        let mut text = Diagnosis::from_message(error_chain(self));
+        let mut text = self.diagnosis();
         let remedies = self.remedies();
         if remedies.preferred_flag().is_some() {
-            text.remedy = remedies.describe(&[RemedyKind::Resume, RemedyKind::Advice]);
+            text = text
+                .without_remedies()
+                .with_remedies(remedies.describe(&[RemedyKind::Resume, RemedyKind::Advice]));
         }
         text
-    }
-
-    pub fn recovery_action(&self) -> RecoveryAction {
-        self.fault().action
     }
 
     /// Lets a source look at its own error.

@@ -1,47 +1,41 @@
 //! Why a pipeline may not use a checkpoint, a slot or a lock, or may not begin without a checkpoint.
 
 use tailpost_core::position::{RecoveryFlag, SlotIdentity};
+use tailpost_core::report::Failure;
 use tailpost_core::scope::Scope;
 
 use crate::error::{Fault, GapKind, Remedies, RemedyKind};
 
 /// Each of these errors halts the pipeline.
-#[derive(Debug, thiserror::Error)]
+#[derive(Debug, thiserror::Error, Failure)]
+#[recovery(self.fault().action)]
 pub enum OwnershipError {
-    #[error(
-        "{place} is from another kind of database than the source. Remedy: {}",
-        self.remedies()
-    )]
+    #[error("{place} is from another kind of database than the source")]
+    #[remedy("{}", self.remedies())]
     OtherKind { place: String },
-    #[error(
-        "{place} belongs to {saved}, but the pipeline file leads to {own}. Remedy: {}",
-        self.remedies()
-    )]
+    #[error("{place} belongs to {saved}, but the pipeline file leads to {own}")]
+    #[remedy("{}", self.remedies())]
     OtherDatabase {
         place: String,
         saved: SlotIdentity,
         own: SlotIdentity,
     },
-    #[error(
-        "{place} belongs to a pipeline whose DSN names database `{saved}`, but this DSN names `{own}`. Remedy: correct \
-         the DSN, or give this pipeline another `metadata.name` if it is a second pipeline. A table's name without a \
-         database selects that table in every database: to change the DSN's database of one pipeline, first run it once \
-         with the earlier DSN and `*.TABLE`"
+    #[error("{place} belongs to a pipeline whose DSN names database `{saved}`, but this DSN names `{own}`")]
+    #[remedy(
+        "correct the DSN, or give this pipeline another `metadata.name` if it is a second pipeline. A table's name \
+         without a database selects that table in every database: to change the DSN's database of one pipeline, first \
+         run it once with the earlier DSN and `*.TABLE`"
     )]
     OtherDsnDatabase { place: String, saved: String, own: String },
-    #[error(
-        "{place} belongs to {saved}, but the pipeline file names slot `{own}`. Remedy: {}",
-        self.remedies()
-    )]
+    #[error("{place} belongs to {saved}, but the pipeline file names slot `{own}`")]
+    #[remedy("{}", self.remedies())]
     OtherSlot {
         place: String,
         saved: SlotIdentity,
         own: String,
     },
-    #[error(
-        "{place} belongs to a pipeline that selects {saved}, but the pipeline file selects {own}. Remedy: {}",
-        self.remedies()
-    )]
+    #[error("{place} belongs to a pipeline that selects {saved}, but the pipeline file selects {own}")]
+    #[remedy("{}", self.remedies())]
     OtherScope {
         place: String,
         saved: Scope,
@@ -51,9 +45,9 @@ pub enum OwnershipError {
     },
     #[error(
         "replication slot `{slot}` belongs to pipeline `{other}`, which selects {selected}, as {place} shows. \
-         Pipeline `{own}` would confirm past that pipeline's events. Remedy: {}",
-        self.remedies()
+         Pipeline `{own}` would confirm past that pipeline's events"
     )]
+    #[remedy("{}", self.remedies())]
     SlotOfOther {
         slot: String,
         own: String,
@@ -61,25 +55,22 @@ pub enum OwnershipError {
         selected: Scope,
         place: String,
     },
-    #[error(
-        "replication slot `{slot}` is being read by {other} (pid {pid}), and pipeline `{own}` cannot share it. Remedy: \
-         give one of the two pipelines its own `slot`"
-    )]
+    #[error("replication slot `{slot}` is being read by {other} (pid {pid}), and pipeline `{own}` cannot share it")]
+    #[remedy("give one of the two pipelines its own `slot`")]
     SlotReadByOther {
         slot: String,
         own: String,
         other: String,
         pid: i32,
     },
-    #[error(
-        "another pipeline was reading replication slot `{slot}` at an earlier start, as {place} shows. Remedy: {}",
-        self.remedies()
-    )]
+    #[error("another pipeline was reading replication slot `{slot}` at an earlier start, as {place} shows")]
+    #[remedy("{}", self.remedies())]
     SlotSeenInUse { slot: String, place: String },
     #[error(
-        "another pipeline is also named `{name}` and reads this server (connection {connection}), but it selects none of \
-         {own}. The two would share a lock. Remedy: give one of them another `metadata.name`"
+        "another pipeline is also named `{name}` and reads this server (connection {connection}), but it selects none \
+         of {own}. The two would share a lock"
     )]
+    #[remedy("give one of them another `metadata.name`")]
     LockOfOther {
         name: String,
         own: Scope,
@@ -87,18 +78,16 @@ pub enum OwnershipError {
     },
     #[error(
         "the pipeline has no checkpoint, but pipeline `{other}` has sent the same events to the same destination and \
-         is not running, as {place} shows. Remedy: {}",
-        self.remedies()
+         is not running, as {place} shows"
     )]
+    #[remedy("{}", self.remedies())]
     Renamed {
         other: String,
         place: String,
         to_continue: Remedies,
     },
-    #[error(
-        "the pipeline has no checkpoint, but {place} shows that it has run before. Remedy: {}",
-        self.remedies()
-    )]
+    #[error("the pipeline has no checkpoint, but {place} shows that it has run before")]
+    #[remedy("{}", self.remedies())]
     CheckpointGone { place: String, to_continue: Remedies },
 }
 

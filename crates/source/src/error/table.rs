@@ -5,16 +5,20 @@ use std::time::Duration;
 use tailpost_clients::schema_registry::RegistryError;
 use tailpost_core::delivery::DeliveryError;
 use tailpost_core::report::plural::{agree, count_of};
+use tailpost_core::report::{ACCOUNT, Diagnosis, Failure, RecoveryAction};
 
-use super::{Fault, RecoveryAction, Remedies, SourceError};
+use super::{Fault, Remedies, SourceError};
 
-#[derive(Debug, thiserror::Error)]
+#[derive(Debug, thiserror::Error, Failure)]
+#[recovery(self.fault().action)]
 pub enum TableError {
-    #[error("table `{table}` has no primary key, so its rows cannot be told apart. Remedy: add a primary key")]
+    #[error("table `{table}` has no primary key, so its rows cannot be told apart")]
+    #[remedy("add a primary key")]
     NoKey { table: String },
-    #[error("table `{table}` cannot be read in order: {reason}")]
-    Unfit { table: String, reason: String },
-    #[error("table `{table}` has no column `{column}`. Remedy: {remedy}")]
+    #[error("table `{table}` cannot be read in order: {}", reason.cause())]
+    Unfit { table: String, reason: Diagnosis },
+    #[error("table `{table}` has no column `{column}`")]
+    #[remedy("{remedy}")]
     NoColumn {
         table: String,
         column: String,
@@ -22,10 +26,12 @@ pub enum TableError {
     },
     #[error(
         "the events of `{table}` have ids from their positions in the log (`columns.event_id: null`), so events from \
-         its rows would get other ids. Remedy: replay from the log"
+         its rows would get other ids"
     )]
+    #[remedy("replay from the log")]
     DerivedIds { table: String },
-    #[error("column `{column}` of `{table}` is neither a time nor an integer that counts from 1970. Remedy: {remedy}")]
+    #[error("column `{column}` of `{table}` is neither a time nor an integer that counts from 1970")]
+    #[remedy("{remedy}")]
     NoTime {
         table: String,
         column: String,
@@ -37,88 +43,74 @@ pub enum TableError {
     )]
     Unordered { table: String, column: String },
     #[error(
-        "{counted} of `{table}` {have} NULL in one of the columns that give {their} order ({columns}). Remedy: name \
-         other columns in `start.backfill.order_by`, or leave these rows out with `start.backfill.where`. For a \
-         replay, give --order-by",
+        "{counted} of `{table}` {have} NULL in one of the columns that give {their} order ({columns})",
         counted = count_of(.rows, "rows"),
         have = agree(.rows, "has", "have"),
         their = agree(.rows, "its", "their")
     )]
+    #[remedy(
+        "name other columns in `start.backfill.order_by`, or leave these rows out with `start.backfill.where`. For a \
+         replay, give --order-by"
+    )]
     NullInOrder { table: String, columns: String, rows: u64 },
-    #[error(
-        "the backfill of `{table}` began in the order of {before}, and would continue in the order of {now}. Remedy: \
-         {}",
-        self.remedies()
-    )]
+    #[error("the backfill of `{table}` began in the order of {before}, and would continue in the order of {now}")]
+    #[remedy("{}", self.remedies())]
     OtherOrder { table: String, before: String, now: String },
-    #[error(
-        "`where` or `tables` of `start.backfill` has changed in the middle of the backfill. Remedy: {}",
-        self.remedies()
-    )]
+    #[error("`where` or `tables` of `start.backfill` has changed in the middle of the backfill")]
+    #[remedy("{}", self.remedies())]
     OtherChoice,
-    #[error(
-        "`{pattern}` in `start.backfill.tables` matches no table that the source selects. Remedy: correct the name"
-    )]
+    #[error("`{pattern}` in `start.backfill.tables` matches no table that the source selects")]
+    #[remedy("correct the name")]
     NoTable { pattern: String },
     #[error(
         "the checkpoint is in a backfill, but the pipeline file has no `start.backfill` and no `existing_rows: \
-         publish`. Remedy: {}",
-        self.remedies()
+         publish`"
     )]
+    #[remedy("{}", self.remedies())]
     Abandoned,
     #[error(
-        "the rows that were read differ by {rows} from those that the same snapshot counted, so some may be missing. \
-         Remedy: {}",
-        self.remedies()
+        "the rows that were read differ by {rows} from those that the same snapshot counted, so some may be missing"
     )]
+    #[remedy("{}", self.remedies())]
     Unread { rows: u64 },
-    #[error(
-        "the DSN's user cannot see table `{table}`, so its rows cannot be read. Remedy: {}",
-        self.remedies()
-    )]
+    #[error("the DSN's user cannot see table `{table}`, so its rows cannot be read")]
+    #[remedy("{}", self.remedies())]
     Hidden { table: String },
-    #[error(
-        "table `{table}` was renamed or dropped before all its rows were read. Remedy: {}",
-        self.remedies()
-    )]
+    #[error("table `{table}` was renamed or dropped before all its rows were read")]
+    #[remedy("{}", self.remedies())]
     Gone { table: String },
     #[error(
         "the backfill's place in its table is encrypted with the key of the first `hash` rule, and that key has \
-         changed. Remedy: {}",
-        self.remedies()
+         changed"
     )]
+    #[remedy("{}", self.remedies())]
     Sealed,
-    #[error(
-        "the server writes no GTIDs, so a snapshot cannot be placed in its binlog. Remedy: set gtid_mode = ON and \
-         enforce_gtid_consistency = ON"
-    )]
+    #[error("the server writes no GTIDs, so a snapshot cannot be placed in its binlog")]
+    #[remedy("set gtid_mode = ON and enforce_gtid_consistency = ON")]
     NoGtids,
     #[error("no row can bring back {events}")]
     NoRows { events: String },
     #[error("rows were written while the refill began, so the gap is examined again")]
     RefillOutdated,
-    #[error("the server accepts no writes, so no rows can be deleted. Remedy: point the DSN at the primary")]
+    #[error("the server accepts no writes, so no rows can be deleted")]
+    #[remedy("point the DSN at the primary")]
     ReadOnly,
     #[error(
-        "the server replicates from another server, whose later changes of a deleted row can stop that replication. \
-         Remedy: point the DSN at the primary, or remove a replication channel that is no longer used. If the \
-         application writes the outbox on this server, set `cleanup.on_replica: true`"
+        "the server replicates from another server, whose later changes of a deleted row can stop that replication"
+    )]
+    #[remedy(
+        "point the DSN at the primary, or remove a replication channel that is no longer used. If the application \
+         writes the outbox on this server, set `cleanup.on_replica: true`"
     )]
     Replica,
-    #[error(
-        "no row of `{table}` is deleted, because the foreign key {key} may then delete or change other rows. Remedy: \
-         drop that key, or set `cleanup.cascade: true` if that is wanted"
-    )]
+    #[error("no row of `{table}` is deleted, because the foreign key {key} may then delete or change other rows")]
+    #[remedy("drop that key, or set `cleanup.cascade: true` if that is wanted")]
     Cascades { table: String, key: String },
-    #[error(
-        "a DELETE leaves the rows of `{table}` in place. Remedy: remove the trigger or rule that keeps them, or \
-         remove `cleanup`"
-    )]
+    #[error("a DELETE leaves the rows of `{table}` in place")]
+    #[remedy("remove the trigger or rule that keeps them, or remove `cleanup`")]
     Undeletable { table: String },
-    #[error(
-        "`{table}` has delivered rows, but the DSN's user cannot see that table: unless it was dropped, run GRANT SELECT, \
-         DELETE ON {table} to the DSN's user"
-    )]
+    #[error("`{table}` has delivered rows, but the DSN's user cannot see that table")]
+    #[remedy("unless it was dropped, run GRANT SELECT, DELETE ON {table} TO {ACCOUNT}")]
     Unseen { table: String },
     #[error("cannot use the notes of delivered rows")]
     Notes(#[source] DeliveryError),
@@ -127,26 +119,26 @@ pub enum TableError {
         subject: String,
         source: Box<RegistryError>,
     },
-    #[error("the partitions of `{table}` cannot be dropped: {reason}")]
-    Partitions { table: String, reason: String },
+    #[error("the partitions of `{table}` cannot be dropped: {}", reason.cause())]
+    Partitions { table: String, reason: Diagnosis },
     #[error(
         "`{table}` loses single rows instead of partitions, because its partition key is an integer that may be no \
-         time. Remedy: if it counts from 1970, name its unit in `cleanup.unit`"
+         time"
     )]
+    #[remedy("if it counts from 1970, name its unit in `cleanup.unit`")]
     NoUnit { table: String },
-    #[error("row-level security hides rows of `{table}` from the DSN's role. Remedy: run ALTER ROLE ... BYPASSRLS")]
+    #[error("row-level security hides rows of `{table}` from the DSN's role")]
+    #[remedy("run ALTER ROLE {ACCOUNT} BYPASSRLS")]
     RowSecurity { table: String },
     #[error(
-        "the DSN's user cannot read all columns of `{table}`, so its rows would differ from their events in the log. \
-         Remedy: run GRANT SELECT ON {table} to the DSN's user"
+        "the DSN's user cannot read all columns of `{table}`, so its rows would differ from their events in the log"
     )]
+    #[remedy("run GRANT SELECT ON {table} TO {ACCOUNT}")]
     HiddenColumns { table: String },
     #[error("the server's answer for table `{table}` is not valid: expected {expected}")]
     Answer { table: String, expected: &'static str },
-    #[error(
-        "cannot write the temporary file with the keys of rows. Remedy: free some disk space, or set SQLITE_TMPDIR to \
-         a folder that tailpost may write to"
-    )]
+    #[error("cannot write the temporary file with the keys of rows")]
+    #[remedy("free some disk space, or set SQLITE_TMPDIR to a folder that tailpost may write to")]
     TemporaryFile(#[from] rusqlite::Error),
     #[error("table `{table}` was rewritten or replaced during the backfill, which continues in a new snapshot")]
     Rewritten { table: String },
@@ -225,7 +217,7 @@ impl TableError {
                 )
                 .with_accept_gap("--accept-gap goes on without those rows"),
             Self::Hidden { table } => remedies
-                .with_advice(format!("run GRANT SELECT ON {table} to the DSN's user"))
+                .with_advice(format!("run GRANT SELECT ON {table} TO {ACCOUNT}"))
                 .with_accept_gap("a backfill goes on without those rows if you start once with --accept-gap"),
             Self::Gone { .. } => remedies
                 .with_advice("give it that name again")

@@ -14,6 +14,7 @@ use tailpost_config::{LayoutOptions, OutboxFields, TableLayout};
 use tailpost_core::batch::LogBatch;
 use tailpost_core::event::{Change, ChangeEvent, Operation, RowChange, SelectedAs, UnreadableReason};
 use tailpost_core::position::{EventPosition, InRowPosition, Position, RowMessagePosition};
+use tailpost_core::report::diagnosis;
 use tailpost_core::row::{CellValue, Table};
 use tailpost_core::skip::SkipReason;
 
@@ -129,15 +130,17 @@ impl LayoutUnpacker {
         let messages = match messages {
             Ok(messages) => messages,
             Err(error) => {
-                let reason = format!("{}{}`: {error}", TableLayout::MISFIT, known.layout.name());
+                let reason = diagnosis!("the row does not fit `layout: {}`: {error}", known.layout.name());
                 if self.fields.has_mask_processors() {
                     clear_non_key_columns(&mut event.change);
                 }
                 // The row may be one that the library has still to deliver.
                 event.receipt = None;
-                event.change = event
-                    .change
-                    .with_unreadable_reason(UnreadableReason { columns: None, reason });
+                event.change = event.change.with_unreadable_reason(UnreadableReason {
+                    columns: None,
+                    reason,
+                    is_layout_mismatch: !matches!(error, LayoutError::Unreadable),
+                });
                 return vec![event];
             }
         };

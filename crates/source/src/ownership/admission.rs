@@ -6,6 +6,7 @@ use std::sync::{Arc, PoisonError};
 use jiff::Timestamp;
 use tailpost_core::position::{Position, PublicationRevision, ReaderIdentity, SlotIdentity};
 use tailpost_core::report::finding::Finding;
+use tailpost_core::report::{Diagnosis, diagnosis, log_failure};
 use tailpost_core::scope::Scope;
 use tailpost_core::status::SourceStatus;
 use tailpost_stores::earlier_runs::EarlierRunTrace;
@@ -54,7 +55,7 @@ pub struct ApprovedStart {
     /// The command that confirms `left_out` while the pipeline runs.
     pub(super) to_confirm: String,
     /// Empty if the events go where they went in the earlier run, and in the same format.
-    pub(super) destination_warnings: Vec<&'static str>,
+    pub(super) destination_warnings: Vec<Diagnosis>,
     /// Whether this is the first start with `cleanup.delete_unpublished`.
     pub(super) gives_up_rows: bool,
 }
@@ -105,7 +106,7 @@ impl PipelineIdentity {
         let is_told = self.has_told_destination.swap(!warnings.is_empty(), Ordering::Relaxed);
         if is_run && !is_told {
             for warning in warnings {
-                tracing::warn!("{warning}");
+                log_failure!(warn, warning);
             }
         }
         Ok(approved_start)
@@ -116,10 +117,16 @@ impl PipelineIdentity {
         let mut next_use = self.next_use.lock().unwrap_or_else(PoisonError::into_inner);
         let number = history.use_count().saturating_add(1);
         if let (Some(given), None) = (given, next_use.replace(number)) {
-            tracing::warn!(
-                "{flag} is ignored, because it holds for one start and an earlier start has used it. Remedy: remove \
-                 it from the command line, or give {flag}={number} to use it once more",
-                flag = given.flag
+            log_failure!(
+                warn,
+                diagnosis!(
+                    "{flag} is ignored, because it holds for one start and an earlier start has used it",
+                    flag = given.flag
+                )
+                .with_remedy(format!(
+                    "remove it from the command line, or give {flag}={number} to use it once more",
+                    flag = given.flag
+                ))
             );
         }
     }
@@ -168,7 +175,7 @@ impl ApprovedStart {
             source_status.set_removed_patterns_warning(warning.clone(), has_left_out),
             warning,
         ) {
-            tracing::warn!("{warning}");
+            log_failure!(warn, warning);
         }
         if let Some(ReaderIdentity { file, history }) = &mut self.read_by {
             file.selected = file.selected.union(&self.left_out);
@@ -211,14 +218,17 @@ impl ApprovedStart {
         !self.left_out.is_empty()
     }
 
-    fn removed_patterns_warning(&self) -> Option<String> {
+    fn removed_patterns_warning(&self) -> Option<Diagnosis> {
         self.has_removed_patterns().then(|| {
-            format!(
-                "the pipeline file selects less than before: it leaves out {}, whose events are skipped. Remedy: select \
-                 them again; `tailpost replay` can send the skipped events while a table or a kept log has them. To give \
-                 them up, start once with --accept-gap, or {}",
-                self.left_out, self.to_confirm
+            diagnosis!(
+                "the pipeline file selects less than before: it leaves out {}, whose events are skipped",
+                self.left_out
             )
+            .with_remedy(format!(
+                "select them again; `tailpost replay` can send the skipped events while a table or a kept log has \
+                 them. To give them up, start once with --accept-gap, or {}",
+                self.to_confirm
+            ))
         })
     }
 }

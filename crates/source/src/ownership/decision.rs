@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use tailpost_core::position::{
     CreatedSlots, PipelineFileFacts, ReaderHistory, ReaderIdentity, RecoveryFlag, RetentionWindow,
 };
+use tailpost_core::report::{Diagnosis, diagnosis};
 
 use super::recovery_flag::RecoveryFlagHistory;
 use super::{ApprovedStart, OwnerEvidence, StartContext};
@@ -13,12 +14,21 @@ use crate::{OwnershipError, RecoveryOverride};
 const OTHER_DESTINATION: &str = "the pipeline has sent its events to other topics, sinks or server addresses so far, and \
                                  those get no event while this file runs. If this file is a second pipeline, stop it, and \
                                  give it its own `metadata.name` and, on PostgreSQL, its own `slot`";
-const OTHER_KEY_ENCODING: &str = "`key_encoding` has changed since the last run, so keys can move to other partitions, and \
-                                  new events can overtake those that a consumer has not read. Remedy: restore the setting, \
-                                  or pause the pipeline until the consumers have caught up";
-const OTHER_VALUE_FORMAT: &str = "`encoding` gives values another format than in the last run, so consumers may fail on the \
-                                  new records. Remedy: restore the setting and replay the events since this start, or let \
-                                  the consumers read both formats";
+
+fn other_key_encoding() -> Diagnosis {
+    diagnosis!(
+        "`key_encoding` has changed since the last run, so keys can move to other partitions, and new events can \
+         overtake those that a consumer has not read"
+    )
+    .with_remedy("restore the setting, or pause the pipeline until the consumers have caught up")
+}
+
+fn other_value_format() -> Diagnosis {
+    diagnosis!("`encoding` gives values another format than in the last run, so consumers may fail on the new records")
+        .with_remedy(
+            "restore the setting and replay the events since this start, or let the consumers read both formats",
+        )
+}
 
 /// The facts that decide a start on every database. No method does I/O, logs or reads the clock.
 pub(super) struct StartFacts<'a> {
@@ -207,9 +217,9 @@ fn check_earlier_run_is_same_pipeline(
     }))
 }
 
-fn describe_changed_destination(own: &PipelineFileFacts, earlier: &PipelineFileFacts) -> Vec<&'static str> {
+fn describe_changed_destination(own: &PipelineFileFacts, earlier: &PipelineFileFacts) -> Vec<Diagnosis> {
     if !own.sends_to_all_destinations_of(earlier) {
-        return vec![OTHER_DESTINATION];
+        return vec![OTHER_DESTINATION.into()];
     }
     // A new destination can bring its own encodings.
     let (has_other_keys, has_other_values) = if own.destinations == earlier.destinations {
@@ -227,8 +237,8 @@ fn describe_changed_destination(own: &PipelineFileFacts, earlier: &PipelineFileF
         )
     };
     let warnings = [
-        has_other_keys.then_some(OTHER_KEY_ENCODING),
-        has_other_values.then_some(OTHER_VALUE_FORMAT),
+        has_other_keys.then_some(other_key_encoding()),
+        has_other_values.then_some(other_value_format()),
     ];
     warnings.into_iter().flatten().collect()
 }

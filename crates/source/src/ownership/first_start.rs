@@ -6,6 +6,7 @@ use tailpost_config::CheckpointConfig;
 use tailpost_core::position::{Position, ReaderIdentity, SlotIdentity};
 use tailpost_core::report::finding::Finding;
 use tailpost_core::report::shell::quote_for_shell;
+use tailpost_core::report::{Diagnosis, Failure, diagnosis};
 use tailpost_stores::earlier_runs::{EarlierRunTrace, StateFileKind, TraceOrigin};
 
 use super::{OwnerEvidence, PipelineIdentity, ReaderRole};
@@ -42,7 +43,7 @@ pub enum EarlierRun {
     /// The pipeline continues at the position of a trace in this place.
     Continued { position: Position, place: String },
     /// The operator has accepted this gap since an earlier run.
-    Skipped { gap: String },
+    Skipped { gap: Diagnosis },
 }
 
 /// Decides how a pipeline without a checkpoint goes on after its earlier `runs`, on a server that keeps no position. Does no I/O.
@@ -63,10 +64,10 @@ pub fn judge_earlier_runs(
     Ok(match (recovery, resumable, obstacle) {
         (_, None, None) => EarlierRun::None,
         (RecoveryOverride::FromSlot, ..) => EarlierRun::Skipped {
-            gap: "the marks of an earlier run are set aside because of --from-slot".to_owned(),
+            gap: "the marks of an earlier run are set aside because of --from-slot".into(),
         },
         (_, Some(continued), _) => continued,
-        (_, None, Some(error)) if recovery.passes_gap() => EarlierRun::Skipped { gap: error.to_string() },
+        (_, None, Some(error)) if recovery.passes_gap() => EarlierRun::Skipped { gap: error.diagnosis() },
         (_, None, Some(error)) => return Err(error),
     })
 }
@@ -219,12 +220,12 @@ impl PipelineIdentity {
             })?;
         Some(Finding::warning(
             "start",
-            format!(
+            diagnosis!(
                 "the pipeline begins at the end of the log, and the state folder `{}` {why}. If the checkpoint is \
-                 lost and that folder does not last, no halt can be kept: the next start skips events. Remedy: give \
-                 --state-dir a folder that lasts, or remove `start` after the first start",
+                 lost and that folder does not last, no halt can be kept: the next start skips events",
                 traces.state_dir.display()
-            ),
+            )
+            .with_remedy("give --state-dir a folder that lasts, or remove `start` after the first start"),
         ))
     }
 }

@@ -31,8 +31,10 @@ use tailpost_config::Pipeline;
 use tailpost_core::position::{
     PipelineFileFacts, Position, ReaderHistory, ReaderIdentity, RecoveryFlag, UnprefixedIdOutbox,
 };
+use tailpost_core::report::log_failure;
 use tailpost_core::report::shell::pipeline_arguments;
 use tailpost_core::scope::Scope;
+use tailpost_core::status::SourceStatus;
 use tailpost_stores::earlier_runs::{EarlierRunSearch, FoundTraces, StateFileKind};
 use tokio::time::timeout;
 pub use unsent_rows::UnsentRows;
@@ -216,6 +218,15 @@ impl PipelineIdentity {
         matches!(self.role, ReaderRole::Temporary)
     }
 
+    /// The log's message for the start of a stream. Users wait for `streaming`, so only a reader that relays logs it.
+    pub fn stream_start_message(&self, status: &SourceStatus) -> &'static str {
+        if matches!(self.role, ReaderRole::Run(_)) || status.is_dev() {
+            "streaming"
+        } else {
+            "reading the log"
+        }
+    }
+
     pub fn identity_locks(&self) -> IdentityLocks {
         IdentityLocks::new(&self.name, self.selected_patterns())
             .with_pattern_and_destination_locks(&self.name, &self.facts.file)
@@ -272,8 +283,9 @@ impl PipelineIdentity {
             .position_or_earlier_run_traces(log.resolve_start_position().await?)
             .await;
         for place in &beginning.traces.unread {
-            tracing::warn!(
-                place,
+            log_failure!(
+                warn,
+                place = place,
                 "the pipeline has no checkpoint, and a place that could show an earlier start cannot be read"
             );
         }

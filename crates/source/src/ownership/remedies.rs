@@ -1,14 +1,13 @@
 //! The advice that tailpost adds about the flags that an error offers as a remedy.
 
 use std::sync::PoisonError;
-
 use tailpost_core::position::{Position, RecoveryFlag};
-use tailpost_core::report::error_text::error_chain;
+use tailpost_core::report::{Failure, RecoveryAction};
 
 use super::recovery_flag::RecoveryFlagHistory;
 use super::{PipelineIdentity, StartContext};
+use crate::SourceError;
 use crate::error::Remedies;
-use crate::{RecoveryAction, SourceError};
 
 impl PipelineIdentity {
     /// Adds advice about the flags in the error's remedy. If this start has used up or ignored such a flag, the error names
@@ -21,7 +20,7 @@ impl PipelineIdentity {
         let error = add_backfill_and_replay_hints(context, error, offered);
         match self.used_flag() {
             Some((flag, number)) if offered.offers(flag) => {
-                let reason = error_chain(&error);
+                let reason = error.diagnosis();
                 SourceError::FlagUsed { reason, flag, number }
             }
             _ => error,
@@ -63,15 +62,16 @@ fn point_to_check(error: SourceError, offered: &Remedies) -> SourceError {
     if offered.preferred_flag().is_none() || error.recovery_action() != RecoveryAction::Halt {
         return error;
     }
-    let mut text = error.describe_without_flags();
+    let advice = error.describe_without_flags();
     let check = "run `tailpost check` with the pipeline's file. It says how the pipeline goes on, and whether a refill can \
                  send the missing events";
-    text.remedy = Some(match text.remedy {
-        Some(rest) => format!("{check}. Further advice: {rest}"),
-        None => check.to_owned(),
-    });
+    let text = advice
+        .clone()
+        .without_remedies()
+        .with_remedy(check)
+        .with_remedies(advice.remedies());
     SourceError::Explained {
-        text: text.to_string(),
+        text,
         may_be_overtaken: error.fault().may_be_overtaken,
     }
 }
@@ -82,26 +82,27 @@ fn add_backfill_and_replay_hints(context: &StartContext, error: SourceError, off
         return error;
     }
     let pipeline = &context.traces.pipeline;
-    let mut hints = String::new();
+    let mut hints = Vec::new();
     if offered.offers(RecoveryFlag::FromSlot) && pipeline.backfill.is_some() {
-        hints +=
-            ". --from-slot also repeats the backfill, unless you remove `start.backfill` and `existing_rows` first";
+        hints.push(
+            "before --from-slot, remove `start.backfill` and `existing_rows`, or the backfill runs again".to_owned(),
+        );
     }
     if offered.offers(RecoveryFlag::AcceptGap) && pipeline.source.selects_outbox_tables() {
         let (rows, option) = match pipeline.cleanup {
             Some(_) => ("the clean-up keeps them", "--kept"),
             None => ("if the outbox still has them", "--from rows --since TIME"),
         };
-        hints += &format!(
-            ". Afterwards, `{} {option}` sends the rows of a gap ({rows})",
+        hints.push(format!(
+            "afterwards, `{} {option}` sends the rows of a gap ({rows})",
             context.format_cli_command("replay")
-        );
+        ));
     }
     if hints.is_empty() {
         return error;
     }
     SourceError::Explained {
-        text: error_chain(&error) + hints.as_str(),
+        text: error.diagnosis().with_remedies(hints),
         may_be_overtaken: error.fault().may_be_overtaken,
     }
 }

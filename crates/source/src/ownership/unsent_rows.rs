@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use tailpost_config::Pipeline;
+use tailpost_core::report::{diagnosis, log_failure};
 use tokio::time::timeout;
 
 use crate::SourceError;
@@ -25,8 +26,15 @@ pub(crate) async fn warn_of_unsent_rows(rows: &dyn UnsentRows, pipeline: &Pipeli
 }
 
 fn warn_of_table(name: String, rows: String) {
-    tracing::warn!(
-        "`{name}` has {rows}; those from before the start position will not be sent, because the file asks for no backfill. \
-         Remedy: if they still wait for delivery, send them with `tailpost replay FILE --from rows --before-start --since TIME`"
+    log_failure!(
+        warn,
+        diagnosis!(
+            "`{name}` has {rows}; those from before the start position will not be sent, because the file asks for no \
+             backfill"
+        )
+        .with_remedy(
+            "if they still wait for delivery, send them with `tailpost replay FILE --from rows --before-start --since \
+             TIME`"
+        )
     );
 }

@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use tailpost_config::{ColumnProblem, NamePattern, Severity};
 use tailpost_core::report::finding::Finding;
+use tailpost_core::report::{Diagnosis, diagnosis, log_failure};
 use tailpost_core::row::NameCase;
 use tailpost_core::status::SourceStatus;
 use tokio::time::Instant;
@@ -25,13 +26,13 @@ pub struct TableCoverageResult {
     /// The selected tables that exist, as `schema.table`.
     pub tables: BTreeSet<String>,
     /// Problems that lose or damage events until an operator acts.
-    pub faults: Vec<String>,
+    pub faults: Vec<Diagnosis>,
     /// Mistakes in the pipeline file, for which `tailpost check` fails and a running pipeline only warns.
-    pub mistakes: Vec<String>,
+    pub mistakes: Vec<Diagnosis>,
     /// Limits that may be intended. Events still arrive.
-    pub warnings: Vec<String>,
+    pub warnings: Vec<Diagnosis>,
     /// Patterns without a table. The events of a table that is created later will arrive.
-    pub unmatched: Vec<(NamePattern, String)>,
+    pub unmatched: Vec<(NamePattern, Diagnosis)>,
     /// `check` fails for it at once. A running pipeline passes it to [`TableCoverageReport::report_replica`].
     pub stopped_replica: Option<StoppedReplica>,
 }
@@ -81,11 +82,11 @@ pub fn unselected_outbox_patterns(
     }))
 }
 
-pub fn describe_unselected_outbox(table: &str) -> String {
-    format!(
-        "`{table}` is in the DSN's database, but its events are not sent: `outbox.tables` names only other databases. \
-         Remedy: correct the database's name in `outbox.tables` or in the DSN"
+pub fn describe_unselected_outbox(table: &str) -> Diagnosis {
+    diagnosis!(
+        "`{table}` is in the DSN's database, but its events are not sent: `outbox.tables` names only other databases"
     )
+    .with_remedy("correct the database's name in `outbox.tables` or in the DSN")
 }
 
 /// Whether a process that starts may be ready without a table for this pattern. A new pipeline is often deployed before the
@@ -97,7 +98,7 @@ fn may_start_without_table(pattern: &NamePattern, is_first_start: bool) -> bool 
 /// A read-only server's own report that it applies no changes. Its log is idle, although events may wait on the primary.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StoppedReplica {
-    pub text: String,
+    pub text: Diagnosis,
     /// Differs between two reports if the server has applied changes meanwhile, or is another server.
     pub state: String,
 }
@@ -123,13 +124,13 @@ struct ReportedFaults {
     /// Patterns that have had no table since the process started, and may wait for one.
     awaited: BTreeSet<String>,
     /// Losses that no later comparison can see. They stand until the process ends.
-    losses: BTreeSet<String>,
+    losses: BTreeSet<Diagnosis>,
     /// The state of a stopped replica, and since when it has had that state.
     replica_stopped: Option<(String, Instant)>,
     /// Set once the replica has been stopped for too long.
-    replica_fault: Option<String>,
-    faults: Vec<String>,
-    warnings: Vec<String>,
+    replica_fault: Option<Diagnosis>,
+    faults: Vec<Diagnosis>,
+    warnings: Vec<Diagnosis>,
 }
 
 impl TableCoverageReport {
@@ -203,10 +204,11 @@ impl TableCoverageReport {
                 tracing::info!(table, "a new table matches a table pattern in the pipeline file");
             }
             for table in before.tables.difference(&now.tables) {
-                tracing::warn!(
-                    table,
-                    "a selected table was dropped or renamed. Remedy: if its changes are still wanted, select its new \
-                     name in the pipeline file"
+                log_failure!(
+                    warn,
+                    diagnosis!("a selected table was dropped or renamed")
+                        .with_remedy("if its changes are still wanted, select its new name in the pipeline file"),
+                    table
                 );
             }
         }
@@ -220,17 +222,20 @@ impl TableCoverageReport {
         source_status: &SourceStatus,
         RenamedOutbox { before, now }: RenamedOutbox,
     ) {
-        let text = format!(
+        let text = diagnosis!(
             "rows inserted into `{now}` are skipped: the outbox table `{before}` had been renamed to `{now}`, or had \
-             that name before, and the pipeline does not select it. Remedy: add `{now}` to `outbox.tables` or stop \
-             writing to it, and restart tailpost. Send the skipped rows with `tailpost replay FILE --from rows --since \
-             TIME --before-start`. If the rows are not events, start once with --accept-gap"
-        );
+             that name before, and the pipeline does not select it"
+        )
+        .with_remedy(format!(
+            "add `{now}` to `outbox.tables` or stop writing to it, and restart tailpost. Send the skipped rows with \
+             `tailpost replay FILE --from rows --since TIME --before-start`. If the rows are not events, start once \
+             with --accept-gap"
+        ));
         self.report_missed_events(source_status, text);
     }
 
     /// Reports events that were missed. The pipeline stays not ready until an operator restarts it.
-    pub fn report_missed_events(&self, source_status: &SourceStatus, text: String) {
+    pub fn report_missed_events(&self, source_status: &SourceStatus, text: Diagnosis) {
         let mut reported = self.lock();
         if reported.losses.insert(text) {
             reported.publish_to_status(source_status);
@@ -261,10 +266,10 @@ impl ReportedFaults {
         }
         faults.extend(self.losses.iter().chain(&self.replica_fault).cloned());
         for fault in faults.iter().filter(|fault| !self.faults.contains(fault)) {
-            tracing::error!("not captured: {fault}");
+            log_failure!(error, diagnosis!("not captured: {fault}"));
         }
         for warning in warnings.iter().filter(|warning| !self.warnings.contains(warning)) {
-            tracing::warn!("{warning}");
+            log_failure!(warn, warning);
             // A mistyped table looks like one that a migration will create, and `compose up --wait` shows no log.
             if self.dev.is_some() {
                 source_status.set_last_error(warning);

@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use tailpost_core::position::ReaderIdentity;
+use tailpost_core::report::Failure;
 use tailpost_core::row::NameCase;
 use tailpost_core::scope::Scope;
 
@@ -19,12 +20,12 @@ use crate::ownership::ApprovedStart;
 /// A checkpoint must stay small.
 const MAX_RENAMED_OUTBOXES: usize = 256;
 
-#[derive(Debug, thiserror::Error)]
+#[derive(Debug, thiserror::Error, Failure)]
 #[error(
     "the log has a row of `{table}`, which was an outbox until it was renamed or detached, and the pipeline does not \
-     select this name. Remedy: {}",
-    self.remedies()
+     select this name"
 )]
+#[remedy("{}", self.remedies())]
 pub struct RowInRenamedOutbox {
     /// As `schema.table`.
     pub table: String,

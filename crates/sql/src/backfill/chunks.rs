@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use tailpost_backfill::row_sender::SnapshotRow;
 use tailpost_core::event::{Change, ChangeOrigin, Operation, OversizedChange, RowChange, UnreadableReason};
+use tailpost_core::report::diagnosis;
 use tailpost_core::row::{CellValue, ColumnKind, Row};
 use tailpost_source::{SourceError, SqlDialect};
 
@@ -135,11 +136,9 @@ pub(crate) fn row_to_change(table: &TableDescription, mut row: Row, max_row_byte
             _ => continue,
         };
         reasons.push(UnreadableReason {
-            reason: format!(
-                "column `{}` {fault}. Remedy: fix the application that writes it",
-                column.name
-            ),
+            reason: diagnosis!("column `{}` {fault}", column.name).with_remedy("fix the application that writes it"),
             columns: Some(vec![column.name.clone()]),
+            is_layout_mismatch: false,
         });
     }
     let change = Change::Row(RowChange {

@@ -4,12 +4,11 @@
 //! then sorts all remaining keys once, and the pages come from a temporary file. A cursor on the server would keep the table
 //! locked while the sink is slow, and a sort in tailpost would not know the server's collations.
 
-use tailpost_core::report::error_text::error_chain;
-use tailpost_source::SourceError;
-
 use super::key_file::RowKeySpillFile;
 use crate::backfill::plan::TableToBackfill;
 use crate::{PlannedSort, QueryRow, TableConnection};
+use tailpost_core::report::{Failure, log_failure};
+use tailpost_source::SourceError;
 
 /// The number of keys in one page. A larger group of rows with the same time is sorted in parts.
 pub(crate) const PAGE_ROWS: usize = 16_384;
@@ -114,12 +113,13 @@ impl<'a> KeyQuery<'a> {
             Ok(file) => return Ok(Paging::File(Box::new(file))),
             Err(error) => error,
         };
-        tracing::warn!(
-            error = %error_chain(&error),
-            "cannot sort the keys of `{}` in one query, so the server reads the table again for every {PAGE_ROWS} rows. \
-             Remedy: create an index on ({})",
-            table.name,
-            order.names.join(", ")
+        log_failure!(
+            warn,
+            error = error
+                .diagnosis()
+                .with_remedy(format!("create an index on ({})", order.names.join(", "))),
+            "cannot sort the keys of `{}` in one query, so the server reads the table again for every {PAGE_ROWS} rows",
+            table.name
         );
         Ok(Paging::QueriesAfterFailedSort)
     }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use tailpost_config::TableFields;
 use tailpost_config::pipeline::find_column;
 use tailpost_core::event::SelectedAs;
+use tailpost_core::report::{Diagnosis, diagnosis};
 use tailpost_source::{SourceError, SqlDialect, TableError};
 
 use super::key_query::PAGE_ROWS;
@@ -68,14 +69,17 @@ impl RowOrder {
         table: &TableDescription,
         fields: &TableFields<'_>,
         wanted: &str,
-    ) -> Result<Option<String>, SourceError> {
+    ) -> Result<Option<Diagnosis>, SourceError> {
         if let Some(at) = self.columns.iter().find(|at| table.columns[**at].follows_updates) {
-            return Ok(Some(format!(
-                "`{}` is read in the order of `{}`, which each UPDATE changes. So an updated row comes late, and may \
-                 come twice after a restart. Remedy: name other columns in `start.backfill.order_by`, or with \
-                 --order-by for a replay",
-                table.name, table.table.columns[*at].name
-            )));
+            return Ok(Some(
+                diagnosis!(
+                    "`{}` is read in the order of `{}`, which each UPDATE changes. So an updated row comes late, and \
+                     may come twice after a restart",
+                    table.name,
+                    table.table.columns[*at].name
+                )
+                .with_remedy("name other columns in `start.backfill.order_by`, or with --order-by for a replay"),
+            ));
         }
         let Some(telling) = self.telling.map(|count| &self.columns[..count]) else {
             return Ok(None);
@@ -115,13 +119,13 @@ impl RowOrder {
         );
         let count = connection.query_number(table, &statement).await?;
         Ok((count > 0).then(|| {
-            format!(
+            diagnosis!(
                 "`{}` is read in the order of {}; for at least {count} {what}, that may not be the order in which the \
-                 events were written. Remedy: name a counter in `start.backfill.order_by`, or with --order-by for a \
-                 replay",
+                 events were written",
                 table.name,
                 self.names.join(", ")
             )
+            .with_remedy("name a counter in `start.backfill.order_by`, or with --order-by for a replay")
         }))
     }
 }

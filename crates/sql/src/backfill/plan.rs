@@ -5,6 +5,7 @@ use tailpost_backfill::cursor_cipher::CursorCipher;
 use tailpost_config::NamePattern;
 use tailpost_core::event::SelectedAs;
 use tailpost_core::position::{BackfillScope, TableCursor, TiedRows};
+use tailpost_core::report::Diagnosis;
 use tailpost_source::backfill_plan::{BackfillPlan, BackfillPurpose, named_order};
 use tailpost_source::progress::table_progress::with_progress;
 use tailpost_source::{SourceError, TableError};
@@ -224,7 +225,7 @@ pub(crate) async fn check_order_ambiguity(
     plan: &BackfillPlan,
     connection: &mut TableConnection,
     planned: &TableToBackfill,
-) -> Result<Option<String>, SourceError> {
+) -> Result<Option<Diagnosis>, SourceError> {
     let fields = plan.source.outbox_fields().fields_for_table(&planned.table.table);
     planned
         .order

@@ -3,6 +3,7 @@
 use tailpost_backfill::ExistingRowsDecision;
 use tailpost_backfill::preflight::{BACKFILL, EXISTING, ExistingRowsCheck, describe_unsent_rows};
 use tailpost_core::event::SelectedAs;
+use tailpost_core::report::diagnosis;
 use tailpost_core::report::finding::Finding;
 use tailpost_core::report::plural::count_of;
 use tailpost_source::SourceError;
@@ -95,11 +96,14 @@ async fn check_table_for_backfill(
             .map_or(Finding::good(BACKFILL, order), |risk| Finding::warning(BACKFILL, risk)),
     ];
     if planned.is_masked && planned.seal.is_none() {
-        let text = format!(
-            "the checkpoint holds the last row's {} of `{}` unmasked. Remedy: keep the checkpoint where the consumers \
-             cannot read it, or add a `hash` rule, whose key then encrypts these values",
+        let text = diagnosis!(
+            "the checkpoint holds the last row's {} of `{}` unmasked",
             planned.order.names.join(", "),
             table.name
+        )
+        .with_remedy(
+            "keep the checkpoint where the consumers cannot read it, or add a `hash` rule, whose key then encrypts \
+             these values",
         );
         findings.push(Finding::warning(BACKFILL, text));
     }

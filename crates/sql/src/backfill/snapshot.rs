@@ -10,6 +10,7 @@ use tailpost_backfill::row_sender::RowSender;
 use tailpost_backfill::{InsertIdentifier, LockWatch, Snapshot};
 use tailpost_core::event::Change;
 use tailpost_core::position::{BackfillPosition, BackfillScope, LogHistory, RowIdentity};
+use tailpost_core::report::{diagnosis, log_failure};
 use tailpost_core::row::NameCase;
 use tailpost_core::status::SourceStatus;
 use tailpost_source::backfill_plan::BackfillPlan;
@@ -47,9 +48,8 @@ async fn wait_for_open_transactions(
         return waited;
     }
     let _obstacle = status.report_why_start_waits(
-        "the backfill waits for the transactions that were open at its start. Remedy: end any transaction that \
-         hangs, also a prepared one"
-            .to_owned(),
+        diagnosis!("the backfill waits for the transactions that were open at its start")
+            .with_remedy("end any transaction that hangs, also a prepared one"),
     );
     waiting.await
 }
@@ -88,7 +88,7 @@ impl<'a> SqlSnapshot<'a> {
         if is_first {
             wait_for_open_transactions(&mut connection, &diverted.log.source_status).await?;
             for warning in connection.warnings_of_unseen_matches().await? {
-                tracing::warn!("{warning}");
+                log_failure!(warn, warning);
             }
         }
         let seen = connection.list_tables().await?;
@@ -145,7 +145,7 @@ impl Snapshot for SqlSnapshot<'_> {
                 && start.refill.is_none()
                 && let Some(risk) = check_order_ambiguity(plan, connection, &planned).await?
             {
-                tracing::warn!("{risk}");
+                log_failure!(warn, risk);
             }
             self.tables.push(planned);
         }

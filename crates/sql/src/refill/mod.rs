@@ -9,7 +9,7 @@ use tailpost_backfill::refill::risks::{OutboxOutlook, OutboxTraits, OutboxWords,
 use tailpost_backfill::refill::survey::{MAY_MISS_TABLES, PipelinePast, RefillOutlook, RefillSurvey};
 use tailpost_config::pipeline::find_column;
 use tailpost_core::position::{HighestKeys, Horizon, LogCoordinates, Position, RowsBeforeGap};
-use tailpost_core::report::diagnosis::Diagnosis;
+use tailpost_core::report::{Diagnosis, Failure, diagnosis};
 use tailpost_source::backfill_plan::named_order;
 use tailpost_source::error::GapKind;
 use tailpost_source::progress::table_progress::with_progress;
@@ -114,7 +114,7 @@ pub(crate) async fn survey_gap(
         let mut rows = count_rows_to_refill(&mut connection, past, &survey.before, &planned).await?;
         if planned.is_order_named {
             let ambiguity = check_order_ambiguity(&plan, &mut connection, &planned).await?;
-            rows.traits.order_ambiguity = ambiguity.map(Diagnosis::from_message);
+            rows.traits.order_ambiguity = ambiguity;
         }
         survey.outboxes.push(rows);
     }
@@ -251,18 +251,20 @@ pub(crate) async fn look_ahead(
     let tables = list_outboxes(&mut connection).await?;
     let mut outlook = RefillOutlook::default();
     if !connection.warnings_of_unseen_matches().await?.is_empty() {
-        let text = format!("{MAY_MISS_TABLES}. Remedy: grant SELECT on their whole database");
-        outlook.risks.push(Diagnosis::from_message(text));
+        let text = diagnosis!("{MAY_MISS_TABLES}").with_remedy("grant SELECT on their whole database");
+        outlook.risks.push(text.diagnosis());
     }
     if let Some(obstacle) = connection.find_obstacle_to_horizons().await? {
-        outlook.risks.push(Diagnosis::from_message(obstacle));
+        outlook.risks.push(obstacle);
     } else if past
         .saved
         .is_some_and(|saved| saved.reached_horizon().is_none() && saved.backfill_position().is_none())
     {
-        let text = "the checkpoint does not show yet which rows were read. Remedy: let the pipeline catch up, and end any \
-                    transaction that has been open since its start. After a GRANT, restart tailpost";
-        outlook.risks.push(Diagnosis::from_message(text));
+        let text = diagnosis!("the checkpoint does not show yet which rows were read").with_remedy(
+            "let the pipeline catch up, and end any transaction that has been open since its start. After a GRANT, \
+             restart tailpost",
+        );
+        outlook.risks.push(text.diagnosis());
     }
     let plan = past.refill_plan(RowsBeforeGap::default());
     for table in with_progress("checking the refill", &tables) {
@@ -272,7 +274,7 @@ pub(crate) async fn look_ahead(
         if is_named && past.pipeline.refill {
             for planned in plan_tables(&plan, &mut connection, vec![table.clone()], None, None).await? {
                 let ambiguity = check_order_ambiguity(&plan, &mut connection, &planned).await?;
-                traits.order_ambiguity = ambiguity.map(Diagnosis::from_message);
+                traits.order_ambiguity = ambiguity;
             }
         }
         let risks = find_risks_about_table(&mut connection, past, table).await?;
@@ -319,15 +321,14 @@ async fn find_risks_about_table(
     let is_marked = fields
         .layout
         .is_some_and(|layout| table.rows_marked_sent_sql_filter(layout).is_some());
-    let marked = is_marked.then(|| Diagnosis::from_message("can have rows that their library has marked as sent"));
+    let marked = is_marked.then(|| Diagnosis::from("can have rows that their library has marked as sent"));
     let is_altered = match reached {
         Some(horizon) => is_altered_after(connection, table, horizon).await?,
         None => false,
     };
     let altered = is_altered.then(|| {
-        Diagnosis::from_message(
-            "was altered lately, so its old rows can look new. Remedy: let the pipeline deliver a later event, and end any \
-             transaction that has been open since the migration",
+        diagnosis!("was altered lately, so its old rows can look new").with_remedy(
+            "let the pipeline deliver a later event, and end any transaction that has been open since the migration",
         )
     });
     Ok(Vec::from_iter([evidence.risk(), marked, altered].into_iter().flatten()))

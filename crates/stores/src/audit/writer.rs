@@ -1,25 +1,23 @@
 //! The thread that writes the audit log and the dispatch records. It runs jobs in order, and retries each audit log
 //! write until it succeeds.
 
-use std::collections::BTreeMap;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::mpsc::Receiver;
-use std::thread;
-use std::time::Duration;
-
-use tailpost_clients::backoff::Backoff;
-use tailpost_core::position::Position;
-use tailpost_core::report::error_text::error_chain;
-use tailpost_core::status::PipelineStatus;
-use tokio::sync::oneshot;
-
 use super::dispatches::{DispatchOutput, DispatchTarget};
 use super::entry::AuditEntry;
 use super::handles::{AuditSenderState, SinkAuditState};
 use super::log_file::AuditLogError;
 use super::prepared::PreparedLinesFile;
 use super::shared_log::SharedAuditLog;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::mpsc::Receiver;
+use std::thread;
+use std::time::Duration;
+use tailpost_clients::backoff::Backoff;
+use tailpost_core::position::Position;
+use tailpost_core::report::{Failure, log_failure};
+use tailpost_core::status::PipelineStatus;
+use tokio::sync::oneshot;
 
 /// The first delay before a failed audit log write is retried. The delay doubles up to `MAX_RETRY_DELAY`.
 const FIRST_RETRY_DELAY: Duration = Duration::from_millis(100);
@@ -184,10 +182,14 @@ impl AuditWriter {
                 }
                 return true;
             };
-            let text = error_chain(&error);
+            let text = error.diagnosis();
             self.has_trouble = true;
             if self.status.set_audit_problem(Some(text.clone())) {
-                tracing::error!(error = %text, "cannot write the audit log; no event counts as published until its line can be written");
+                log_failure!(
+                    error,
+                    error = text,
+                    "cannot write the audit log; no event counts as published until its line can be written"
+                );
             }
             if self.stop.load(Ordering::Acquire) {
                 return false;
@@ -206,7 +208,7 @@ impl Drop for AuditWriter {
     fn drop(&mut self) {
         if thread::panicking() {
             let text = "audit log not writable: its writer thread panicked; this is a bug in tailpost";
-            self.status.set_audit_problem(Some(text.to_owned()));
+            self.status.set_audit_problem(Some(text.to_owned().into()));
         }
     }
 }

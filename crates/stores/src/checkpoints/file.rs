@@ -8,6 +8,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use tailpost_core::position::Position;
+use tailpost_core::report::Failure;
 use tailpost_core::report::shell::{pipeline_arguments, quote_for_shell};
 
 use super::document::{Document, DocumentError, VERSION};
@@ -17,38 +18,47 @@ use crate::atomic_file::Survives;
 use crate::state_files::StateFileKind;
 
 /// Why the checkpoint file cannot be locked, read, saved or renamed.
-#[derive(Debug, thiserror::Error)]
+#[derive(Debug, thiserror::Error, Failure)]
 pub enum FileStoreError {
     #[error("cannot create the state folder `{}`", path.display())]
     Folder { path: PathBuf, source: io::Error },
     #[error("cannot lock `{}`", path.display())]
     Lock { path: PathBuf, source: io::Error },
-    #[error("pipeline `{pipeline}` already runs with the state folder `{}`. Remedy: stop the other process, or give \
-             this process its own --state-dir", path.display())]
+    #[error("pipeline `{pipeline}` already runs with the state folder `{}`", path.display())]
+    #[remedy("stop the other process, or give this process its own --state-dir")]
     Locked { pipeline: String, path: PathBuf },
     #[error("cannot read the checkpoint file `{}`", path.display())]
     Read { path: PathBuf, source: io::Error },
-    #[error("checkpoint `{}` is damaged ({reason}). Remedy: restore it, or replace it with its copy: `{} --replace`. \
-             On PostgreSQL, the copy can be behind the slot; if you remove the checkpoint instead, the pipeline continues \
-             from the slot's position", path.display(), import_command(path, StateFileKind::CheckpointCopy))]
+    #[error("checkpoint `{}` is damaged ({reason})", path.display())]
+    #[remedy(
+        "restore it, or replace it with its copy: `{} --replace`. On PostgreSQL, the copy can be behind the slot; if \
+         you remove the checkpoint instead, the pipeline continues from the slot's position",
+        import_command(path, StateFileKind::CheckpointCopy)
+    )]
     Damaged { path: PathBuf, reason: String },
     #[error("checkpoint `{}` has version {found}, expected {VERSION}: it was written by a later tailpost", path.display())]
     Version { path: PathBuf, found: u32 },
-    #[error("checkpoint `{}` belongs to {found}, expected {expected}. Remedy: restore the source's `id`, or give this \
-             pipeline its own --state-dir. To change the `id`, run `{} --as-this --replace`",
-             path.display(), import_command(path, StateFileKind::Checkpoint))]
+    #[error("checkpoint `{}` belongs to {found}, expected {expected}", path.display())]
+    #[remedy(
+        "restore the source's `id`, or give this pipeline its own --state-dir. To change the `id`, run `{} --as-this \
+         --replace`",
+        import_command(path, StateFileKind::Checkpoint)
+    )]
     Foreign {
         path: PathBuf,
         found: String,
         expected: String,
     },
-    #[error("this pipeline keeps its checkpoint on a server, but it has a checkpoint file at `{}`. Remedy: move the \
-             checkpoint to the server with `{}`. If the server already has a later one, stop all instances, save it with \
-             `tailpost position export --output FILE`, and import it with `--from FILE --replace`",
-             path.display(), import_command(path, StateFileKind::Checkpoint))]
+    #[error("this pipeline keeps its checkpoint on a server, but it has a checkpoint file at `{}`", path.display())]
+    #[remedy(
+        "move the checkpoint to the server with `{}`. If the server already has a later one, stop all instances, save \
+         it with `tailpost position export --output FILE`, and import it with `--from FILE --replace`",
+        import_command(path, StateFileKind::Checkpoint)
+    )]
     Leftover { path: PathBuf },
-    #[error("cannot save checkpoint `{}`, expected a writable folder. Remedy: make room on its disk, or grant write \
-             permission", path.display())]
+    #[error("cannot save checkpoint `{}`, expected a writable folder", path.display())]
+    #[remedy("make room on its disk, or grant write permission")]
+    #[retry]
     Save { path: PathBuf, source: io::Error },
     #[error("cannot rename checkpoint `{}` to `{}`", path.display(), to.display())]
     SetAside {
@@ -70,10 +80,6 @@ fn import_command(checkpoint: &Path, from: StateFileKind) -> String {
 }
 
 impl FileStoreError {
-    pub(super) fn is_transient(&self) -> bool {
-        matches!(self, Self::Save { .. })
-    }
-
     pub(super) fn is_content_error(&self) -> bool {
         matches!(self, Self::Damaged { .. } | Self::Version { .. } | Self::Foreign { .. })
     }
@@ -299,7 +305,7 @@ mod tests {
         let whole = fs::read(folder.path().join("orders.json")).unwrap();
         for length in 0..whole.len() - 2 {
             fs::write(folder.path().join("orders.json"), &whole[..length]).unwrap();
-            let text = store.load().await.unwrap_err().to_string();
+            let text = store.load().await.unwrap_err().diagnosis().line();
             assert!(
                 text.contains("orders.json") && text.contains("damaged"),
                 "{length}: {text}"
@@ -320,7 +326,8 @@ mod tests {
             .load()
             .await
             .unwrap_err()
-            .to_string();
+            .diagnosis()
+            .line();
         assert!(text.contains("source `pg1`") && text.contains("source `pg2`"), "{text}");
         fs::write(
             folder.path().join("orders.json"),
@@ -332,7 +339,8 @@ mod tests {
             .load()
             .await
             .unwrap_err()
-            .to_string();
+            .diagnosis()
+            .line();
         assert!(text.contains("version 2"), "{text}");
     }
 

@@ -25,6 +25,7 @@ use shared::SharedCheckpointStore;
 pub(crate) use shared::SharedStoreError;
 use tailpost_config::{CheckpointConfig, Pipeline};
 use tailpost_core::position::Position;
+use tailpost_core::report::Failure;
 use tailpost_core::report::finding::Finding;
 
 use crate::audit::AuditLogError;
@@ -136,7 +137,7 @@ impl AcceptedGapTracker {
 }
 
 /// Why a checkpoint could not be loaded or saved.
-#[derive(Debug, thiserror::Error)]
+#[derive(Debug, thiserror::Error, Failure)]
 pub enum CheckpointError {
     #[error(transparent)]
     File(#[from] FileStoreError),
@@ -145,20 +146,11 @@ pub enum CheckpointError {
     #[error(transparent)]
     Shared(#[from] SharedStoreError),
     #[error(transparent)]
+    #[retry]
     Audit(#[from] AuditLogError),
 }
 
 impl CheckpointError {
-    /// Whether a later retry may succeed, for example after a full disk has been cleared.
-    pub fn is_transient(&self) -> bool {
-        match self {
-            Self::File(error) => error.is_transient(),
-            Self::Kafka(error) => error.is_transient(),
-            Self::Shared(error) => error.is_transient(),
-            Self::Audit(_) => true,
-        }
-    }
-
     /// Whether a login, a right or a certificate has failed.
     pub fn is_auth_or_certificate_error(&self) -> bool {
         match self {

@@ -5,46 +5,43 @@ use std::sync::Arc;
 use tailpost_config::SharedStorage;
 use tailpost_core::delivery::{DeliveryError, DeliveryErrorKind};
 use tailpost_core::position::Position;
+use tailpost_core::report::Failure;
 
 use super::{AcceptedGapTracker, CheckpointError, CheckpointOwner, CheckpointStore, Document, DocumentError};
 use crate::shared::{SharedStoreClient, new_owner_id};
 
 /// Why a checkpoint could not be read from a shared store or saved there.
-#[derive(Debug, thiserror::Error)]
+#[derive(Debug, thiserror::Error, Failure)]
 pub enum SharedStoreError {
     #[error(transparent)]
+    #[retry(_0.kind == DeliveryErrorKind::Unavailable)]
     Server(#[from] DeliveryError),
-    #[error(
-        "the checkpoint in {place} cannot be read ({reason}). Remedy: save the copy in the state folder \
-         with `tailpost position import --replace --from NAME.json.copy`. `tailpost position set` also replaces it, and \
-         skips the events before the position that you name"
+    #[error("the checkpoint in {place} cannot be read ({reason})")]
+    #[remedy(
+        "save the copy in the state folder with `tailpost position import --replace --from NAME.json.copy`. `tailpost \
+         position set` also replaces it, and skips the events before the position that you name"
     )]
     Unreadable { place: String, reason: DocumentError },
-    #[error(
-        "the checkpoint in {place} belongs to source `{found}`, expected `{expected}`. Remedy: restore the source's \
-         `id`, or give this pipeline another name. To change the `id`, run `tailpost position export --output FILE` \
-         with the old one, and `tailpost position import --from FILE --as-this --replace` with the new one"
+    #[error("the checkpoint in {place} belongs to source `{found}`, expected `{expected}`")]
+    #[remedy(
+        "restore the source's `id`, or give this pipeline another name. To change the `id`, run `tailpost position \
+         export --output FILE` with the old one, and `tailpost position import --from FILE --as-this --replace` with \
+         the new one"
     )]
     Foreign {
         place: String,
         found: String,
         expected: String,
     },
-    #[error(
-        "{place} holds no checkpoint of pipeline `{pipeline}` any more: it was deleted or lost. Remedy: restart \
-         tailpost with the same --state-dir, which continues at the slot's position (PostgreSQL) or from the copy in \
-         that folder (MySQL, MariaDB; with `exactly_once` it names the command for that). Or save an exported position \
-         with `tailpost position import --from FILE`"
+    #[error("{place} holds no checkpoint of pipeline `{pipeline}` any more: it was deleted or lost")]
+    #[remedy(
+        "restart tailpost with the same --state-dir, which continues at the slot's position (PostgreSQL) or from the \
+         copy in that folder (MySQL, MariaDB; with `exactly_once` it names the command for that). Or save an exported \
+         position with `tailpost position import --from FILE`"
     )]
     Vanished { place: String, pipeline: String },
     #[error("this instance is fenced: another instance of the pipeline now saves its checkpoint to {place}")]
     Fenced { place: String },
-}
-
-impl SharedStoreError {
-    pub(super) fn is_transient(&self) -> bool {
-        matches!(self, Self::Server(error) if error.kind == DeliveryErrorKind::Unavailable)
-    }
 }
 
 /// The checkpoint store of one pipeline in a table, in Redis or in NATS.

@@ -7,13 +7,14 @@ use std::time::SystemTime;
 use futures_util::future::BoxFuture;
 use tailpost_config::{KafkaConfig, Pipeline};
 use tailpost_core::delivery::DeliveryError;
+use tailpost_core::report::Failure;
 
 use super::{
     DeadLetterId, DeadLetterLocation, DeadLetterStore, DeadLetterStoreError, DeadLetterTopicError, EventHeaderNames,
     ListedDeadLetter, SharedDeadLetters, StoredDeadLetter, TopicContents, read_topic,
 };
 
-#[derive(Debug, thiserror::Error)]
+#[derive(Debug, thiserror::Error, Failure)]
 pub enum DeadLetterAccessError {
     #[error("pipeline `{pipeline}` stores no dead letters: its pipeline file has no `spec.dead_letter`")]
     NoDeadLetterStore { pipeline: String },

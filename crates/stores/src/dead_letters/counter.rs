@@ -5,6 +5,7 @@ use std::path::Path;
 
 use tailpost_config::{DeadLetterFile, KafkaConfig, Pipeline};
 use tailpost_core::delivery::DeliveryError;
+use tailpost_core::report::Failure;
 use tailpost_core::status::DeadLetterCounts;
 
 use super::topic::{self, TopicRecordKind};
@@ -18,7 +19,7 @@ use crate::state_files::StateFileKind;
 /// The maximum number of dead letters that are counted in a Kafka topic. This limit bounds the memory.
 const MAX_IN_TOPIC: usize = 1_000_000;
 
-#[derive(Debug, thiserror::Error)]
+#[derive(Debug, thiserror::Error, Failure)]
 pub enum DeadLetterCountError {
     #[error(transparent)]
     File(#[from] DeadLetterStoreError),

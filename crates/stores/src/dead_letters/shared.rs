@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use tailpost_config::SharedStorage;
 use tailpost_core::delivery::DeliveryError;
+use tailpost_core::report::diagnosis;
 use tailpost_core::status::DeadLetterCounts;
 use tailpost_core::time::calendar::format_rfc3339_millis;
 
@@ -213,11 +214,13 @@ impl SharedDeadLetters {
     }
 
     fn unreadable_error(&self, id: i64, why: &str) -> DeliveryError {
-        DeliveryError::refused(format!(
-            "dead letter {id} in {} cannot be read ({why}), expected version {VERSION}. Remedy: use the tailpost that \
-             stored it",
-            self.storage_name()
-        ))
+        DeliveryError::refused(
+            diagnosis!(
+                "dead letter {id} in {} cannot be read ({why}), expected version {VERSION}",
+                self.storage_name()
+            )
+            .with_remedy("use the tailpost that stored it"),
+        )
     }
 }
 

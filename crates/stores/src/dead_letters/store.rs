@@ -15,6 +15,7 @@ use rusqlite::{Connection, ErrorCode, OpenFlags, OptionalExtension, Row, params}
 use serde::{Deserialize, Serialize};
 use tailpost_config::DeadLetterFile;
 use tailpost_core::record::{Header, HeaderList};
+use tailpost_core::report::Failure;
 use tailpost_core::status::DeadLetterCounts;
 use tailpost_core::time::calendar::format_rfc3339_millis;
 
@@ -62,43 +63,33 @@ const COLUMNS: &str = "id, pipeline, source, sink, position, event_id, event_typ
                        replay_outcome";
 
 /// Why the SQLite file of dead letters cannot be used.
-#[derive(Debug, thiserror::Error)]
+#[derive(Debug, thiserror::Error, Failure)]
 pub enum DeadLetterStoreError {
     #[error("cannot create the folder `{}` for dead letters", path.display())]
     Folder { path: PathBuf, source: std::io::Error },
-    #[error("there is no file `{}` with dead letters. Remedy: check that `--state-dir` is the pipeline's state \
-             folder", path.display())]
+    #[error("there is no file `{}` with dead letters", path.display())]
+    #[remedy("check that `--state-dir` is the pipeline's state folder")]
     Missing { path: PathBuf },
     #[error("cannot {what} `{}`, which stores the dead letters", path.display())]
+    #[retry(is_temporary(source))]
     Sqlite {
         what: &'static str,
         path: PathBuf,
         source: rusqlite::Error,
     },
-    #[error(
-        "the dead-letter file `{}` has format version {found}, expected {VERSION}. Remedy: use the version of \
-         tailpost that created it, or a newer version",
-        path.display()
-    )]
+    #[error("the dead-letter file `{}` has format version {found}, expected {VERSION}", path.display())]
+    #[remedy("use the version of tailpost that created it, or a newer version")]
     Version { path: PathBuf, found: i64 },
     #[error("`{}` is an SQLite database with other content: expected a dead-letter file of tailpost, or a path that does \
          not exist yet", path.display())]
     Foreign { path: PathBuf },
 }
 
-impl DeadLetterStoreError {
-    /// Whether a later retry may succeed without an operator's action.
-    pub fn is_transient(&self) -> bool {
-        let Self::Sqlite { source, .. } = self else {
-            return false;
-        };
-        matches!(
-            source.sqlite_error_code(),
-            Some(
-                ErrorCode::DatabaseBusy | ErrorCode::DatabaseLocked | ErrorCode::DiskFull | ErrorCode::SystemIoFailure
-            )
-        )
-    }
+fn is_temporary(error: &rusqlite::Error) -> bool {
+    matches!(
+        error.sqlite_error_code(),
+        Some(ErrorCode::DatabaseBusy | ErrorCode::DatabaseLocked | ErrorCode::DiskFull | ErrorCode::SystemIoFailure)
+    )
 }
 
 /// A dead letter read from the SQLite file, with its row id and its most recent replay.

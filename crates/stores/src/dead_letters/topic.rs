@@ -22,6 +22,7 @@ use tailpost_config::Pipeline;
 use tailpost_config::pipeline::{HeaderEncoding, HeaderNames, ProcessorConfig};
 use tailpost_core::dead_letter::dead_letter_headers as names;
 use tailpost_core::record::{EventMetadata, Header, OrderingKey, Record};
+use tailpost_core::report::{Diagnosis, Failure};
 use tailpost_core::time::calendar::format_rfc3339_millis;
 use tailpost_json::strip_connect_schema;
 
@@ -35,7 +36,7 @@ const NEXT_RECORD_TIMEOUT: Duration = Duration::from_secs(30);
 const MARKER: &str = "tailpost-dlq-replayed/";
 
 /// Why the dead-letter topic cannot be read.
-#[derive(Debug, thiserror::Error)]
+#[derive(Debug, thiserror::Error, Failure)]
 pub enum DeadLetterTopicError {
     #[error("cannot create the Kafka client for the dead-letter topic: {reason}")]
     Client { reason: String },
@@ -44,8 +45,8 @@ pub enum DeadLetterTopicError {
          topic (ACL READ)"
     )]
     Missing { topic: String },
-    #[error("{reason}")]
-    Unavailable { reason: String },
+    #[error("{}", reason.cause())]
+    Unavailable { reason: Diagnosis },
     #[error("cannot read dead-letter topic `{topic}`: {code}")]
     Refused { topic: String, code: RDKafkaErrorCode },
     #[error("cannot read dead-letter topic `{topic}`: no record arrived for {} s", NEXT_RECORD_TIMEOUT.as_secs())]

@@ -24,6 +24,7 @@ use tailpost_core::acks::Acks;
 use tailpost_core::delivery::DeliveryError;
 use tailpost_core::position::Position;
 use tailpost_core::receipt::{DeliveryReceipt, FingerprintedTable, RowFingerprint, RowTimes};
+use tailpost_core::report::diagnosis;
 use tailpost_core::report::finding::Finding;
 use tailpost_core::status::PipelineStatus;
 use tokio::sync::{mpsc, oneshot};
@@ -310,15 +311,16 @@ pub fn check_delivered_row_store(pipeline: &Pipeline) -> BoxFuture<'_, Option<Fi
                 .err()?;
             return Some(Finding::warning(
                 "clean-up",
-                format!("the notes of delivered rows cannot be listed or removed: {error}"),
+                diagnosis!("the notes of delivered rows cannot be listed or removed: {error}"),
             ));
         }
         let error = topic::DeliveryNoteTopic::from_pipeline(pipeline)?
             .check_usable()
             .await
             .err()?;
-        let text =
-            format!("the notes of delivered rows go to the state folder, where no other machine finds them: {error}");
+        let text = diagnosis!(
+            "the notes of delivered rows go to the state folder, where no other machine finds them: {error}"
+        );
         Some(Finding::warning("clean-up", text))
     })
 }

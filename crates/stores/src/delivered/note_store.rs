@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use tailpost_config::{CleanupConfig, Pipeline};
 use tailpost_core::delivery::DeliveryError;
+use tailpost_core::report::{Diagnosis, diagnosis};
 use tokio::time::Instant;
 
 use super::note::{BLOCK_BYTES, DeliveryNote, FilterChecksum, NoteId};
@@ -15,8 +16,11 @@ use super::storage::NoteStorage;
 const RETRY_DELAY: Duration = Duration::from_secs(10);
 /// How long a place that tells no limit is not asked again.
 const LIMIT_RECHECK_INTERVAL: Duration = Duration::from_secs(60);
-const NO_ROOM: &str = "the notes take half of the room that their server had left, so further notes go to the state folder. Remedy: \
-                       raise the server's limit, or lower `cleanup.after`";
+
+fn no_room() -> Diagnosis {
+    diagnosis!("the notes take half of the room that their server had left, so further notes go to the state folder")
+        .with_remedy("raise the server's limit, or lower `cleanup.after`")
+}
 
 pub(super) struct DeliveryNoteStore {
     places: Vec<NoteStorageWithBackoff>,
@@ -157,7 +161,8 @@ impl DeliveryNoteStore {
             }
         }
         if self.bytes >= self.max_bytes {
-            let text = "the notes have reached `cleanup.max_notes_bytes`. Remedy: raise it, or lower `cleanup.after`";
+            let text = diagnosis!("the notes have reached `cleanup.max_notes_bytes`")
+                .with_remedy("raise it, or lower `cleanup.after`");
             self.failure = Some(DeliveryError::refused(text.to_owned()));
             return false;
         }
@@ -210,7 +215,7 @@ impl DeliveryNoteStore {
         let written = match used.query_free_bytes().await {
             // A full server takes no events, and without events no round would free a note.
             Some(free) if own.map(|(id, _)| id.size_bytes()).sum::<u64>() + 2 * text.len() as u64 > free => {
-                Err(DeliveryError::refused(NO_ROOM.to_owned()))
+                Err(DeliveryError::refused(no_room()))
             }
             _ => used.place.put(id, text.to_owned()).await,
         };

@@ -5,6 +5,7 @@ use std::{fs, io};
 
 use tailpost_config::{CheckpointConfig, Pipeline};
 use tailpost_core::delivery::DeliveryError;
+use tailpost_core::report::{Diagnosis, diagnosis};
 
 use super::note::NoteId;
 use super::topic::DeliveryNoteTopic;
@@ -117,13 +118,13 @@ async fn run_in_folder<T: Send + 'static>(
     work: impl FnOnce(&Path) -> io::Result<T> + Send + 'static,
 ) -> Result<T, DeliveryError> {
     let folder = folder.to_owned();
-    run_blocking(move || work(&folder).map_err(|error| format!("cannot use `{}`: {error}", folder.display()))).await
+    run_blocking(move || work(&folder).map_err(|error| diagnosis!("cannot use `{}`: {error}", folder.display()))).await
 }
 
 pub(super) async fn run_blocking<T: Send + 'static>(
-    work: impl FnOnce() -> Result<T, String> + Send + 'static,
+    work: impl FnOnce() -> Result<T, Diagnosis> + Send + 'static,
 ) -> Result<T, DeliveryError> {
     let done = tokio::task::spawn_blocking(work).await;
-    done.unwrap_or_else(|panic| Err(panic.to_string()))
+    done.unwrap_or_else(|panic| Err(panic.to_string().into()))
         .map_err(DeliveryError::unavailable)
 }

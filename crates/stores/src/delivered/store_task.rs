@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use tailpost_core::acks::Acks;
 use tailpost_core::delivery::DeliveryError;
+use tailpost_core::report::{Diagnosis, log_failure};
 use tailpost_core::status::PipelineStatus;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
@@ -38,7 +39,7 @@ pub(super) struct DeliveryNoteStoreTask {
     pub(super) note_store: DeliveryNoteStore,
     pub(super) shared: Arc<DeliveryNotes>,
     pub(super) status: Arc<PipelineStatus>,
-    pub(super) warned: Option<(String, Instant)>,
+    pub(super) warned: Option<(Diagnosis, Instant)>,
 }
 
 impl DeliveryNoteStoreTask {
@@ -111,18 +112,19 @@ impl DeliveryNoteStoreTask {
     fn report_size_and_failure(&mut self) {
         self.status.set_delivered_row_store_bytes(self.note_store.bytes);
         let has_overflown = std::mem::take(&mut self.shared.lock_unwritten_notes().has_overflown);
-        let too_slow = || has_overflown.then(|| "the memory for unwritten notes is full".to_owned());
+        let too_slow = || has_overflown.then(|| "the memory for unwritten notes is full".into());
         let Some(error) = self.note_store.failure.take().map(|error| error.text).or_else(too_slow) else {
             return;
         };
         if !self.note_store.has_begun {
-            return tracing::warn!(
-                error,
+            return log_failure!(
+                warn,
+                error = error,
                 "some notes cannot be read, so delivered rows may count as kept rows"
             );
         }
         self.status.update_totals(|totals| totals.cleanup_failures += 1);
-        let is_due = |(last, at): &(String, Instant)| {
+        let is_due = |(last, at): &(Diagnosis, Instant)| {
             at.elapsed()
                 >= if *last == error {
                     WARNING_INTERVAL
@@ -131,8 +133,9 @@ impl DeliveryNoteStoreTask {
                 }
         };
         if self.warned.as_ref().is_none_or(is_due) {
-            tracing::warn!(
-                error,
+            log_failure!(
+                warn,
+                error = error,
                 "the notes of delivered rows cannot be kept with the checkpoint, so the clean-up may keep those rows; \
                  events are not affected"
             );

@@ -14,6 +14,7 @@ use tailpost_clients::kafka::remedies::explain_client_error;
 use tailpost_config as config;
 use tailpost_config::{CheckpointConfig, CheckpointTopic, Pipeline};
 use tailpost_core::delivery::DeliveryError;
+use tailpost_core::report::{Diagnosis, Failure};
 use tokio::sync::oneshot;
 
 use super::storage::run_blocking;
@@ -42,8 +43,8 @@ struct TopicAddress {
 }
 
 impl TopicAddress {
-    fn create_admin_client(&self) -> Result<KafkaAdmin, String> {
-        KafkaAdmin::new(&self.kafka).map_err(|error| explain_client_error(&error, &self.kafka))
+    fn create_admin_client(&self) -> Result<KafkaAdmin, Diagnosis> {
+        KafkaAdmin::new(&self.kafka).map_err(|error| explain_client_error(&error, &self.kafka).into())
     }
 
     /// The note's name; `None` for a record of another pipeline.
@@ -52,7 +53,7 @@ impl TopicAddress {
     }
 
     /// Creates the topic if it is missing. This call blocks.
-    fn create_topic_and_producer(&self) -> Result<NoteProducer, String> {
+    fn create_topic_and_producer(&self) -> Result<NoteProducer, Diagnosis> {
         ensure_checkpoint_topic(&self.create_admin_client()?, &self.topic)
             .map_err(|error| DeliveryError::from(error).text)?;
         let producer = client_config(&self.kafka)
@@ -130,7 +131,7 @@ impl DeliveryNoteTopic {
                     (None, _) => None,
                 };
             });
-            Ok((end.map_err(|error| error.to_string())?, offsets))
+            Ok((end.map_err(|error| error.diagnosis())?, offsets))
         };
         (self.unread, self.offsets) = run_blocking(read).await?;
         Ok(self.offsets.keys().copied().collect())
@@ -154,7 +155,7 @@ impl DeliveryNoteTopic {
                         }
                     },
                 );
-                read.map(|_| values).map_err(|error| error.to_string())
+                read.map(|_| values).map_err(|error| error.diagnosis())
             };
             self.fetched = run_blocking(fetch).await?;
         }

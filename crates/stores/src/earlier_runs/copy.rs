@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use tailpost_config::Pipeline;
 use tailpost_core::position::Position;
+use tailpost_core::report::{diagnosis, log_failure};
 use tokio::time::Instant;
 
 use crate::atomic_file;
@@ -62,11 +63,12 @@ impl<S> StoreWithLocalCopy<S> {
         });
         let result = writing.await.unwrap_or_else(|panic| Err(std::io::Error::other(panic)));
         if let (Err(error), false, true) = (&result, self.has_failed, self.is_needed) {
-            tracing::warn!(
+            log_failure!(
+                warn,
+                diagnosis!("cannot keep a copy of the checkpoint, so a lost checkpoint would look like a first start")
+                .with_remedy("give --state-dir a writable folder that lasts"),
                 file = %self.path.display(),
-                %error,
-                "cannot keep a copy of the checkpoint, so a lost checkpoint would look like a first start. Remedy: \
-                 give --state-dir a writable folder that lasts"
+                %error
             );
         }
         self.has_failed = result.is_err();

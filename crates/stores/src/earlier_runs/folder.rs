@@ -3,6 +3,8 @@
 use std::path::Path;
 use std::{fs, io};
 
+use tailpost_core::report::diagnosis;
+
 use super::{EarlierRunSearch, EarlierRunTrace, FoundTraces, TraceOrigin};
 use crate::checkpoints::Document;
 use crate::state_files::{StateFileKind, pipeline_of_settled_file};
@@ -16,7 +18,7 @@ pub(super) fn find_earlier_runs_in_state_folder(search: &EarlierRunSearch, trace
         Ok(entries) => entries,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return,
         Err(error) => {
-            let line = format!("the state folder `{}`: {error}", folder.display());
+            let line = diagnosis!("the state folder `{}`: {error}", folder.display());
             return traces.unread.push(line);
         }
     };

@@ -19,6 +19,7 @@ pub use presence::PipelinePresence;
 pub use schema_ids::SchemaIdNote;
 use tailpost_config::Pipeline;
 use tailpost_core::position::{Position, ReaderIdentity, RecoveryFlagUsage};
+use tailpost_core::report::Diagnosis;
 
 pub use super::state_files::StateFileKind;
 use crate::checkpoints;
@@ -97,7 +98,7 @@ impl EarlierRunTrace {
 pub struct FoundTraces {
     pub found: Vec<EarlierRunTrace>,
     /// A line for each place that could not be read.
-    pub unread: Vec<String>,
+    pub unread: Vec<Diagnosis>,
 }
 
 /// The places in which a pipeline can have left traces.

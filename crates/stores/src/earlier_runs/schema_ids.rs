@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use tailpost_clients::schema_registry::{FixedSchema, schema_ids_in_use};
 use tailpost_config::{Pipeline, SchemaRegistry};
 use tailpost_core::report::error_text::one_line_excerpt;
+use tailpost_core::report::{diagnosis, log_failure};
 
 use super::{OneLineStateFile, StateFileKind};
 
@@ -57,11 +58,14 @@ impl SchemaIdNote {
         }
         let file = OneLineStateFile::new(state_dir, &pipeline.name, StateFileKind::SchemaIds);
         let saved: Vec<(SchemaOfEncoding, u32)> = file.read_json_or_default().unwrap_or_else(|error| {
-            tracing::warn!(
+            log_failure!(
+                warn,
+                diagnosis!("cannot read the schema ids of earlier runs, so a changed id gives no warning")
+                .with_remedy(
+                    "if the registry was restored or replaced, check the published records with `tailpost verify`"
+                ),
                 %error,
-                file = %file.path.display(),
-                "cannot read the schema ids of earlier runs, so a changed id gives no warning. Remedy: if the registry \
-                 was restored or replaced, check the published records with `tailpost verify`"
+                file = %file.path.display()
             );
             Vec::new()
         });
@@ -94,13 +98,18 @@ impl SchemaIdNote {
                 };
                 let is_first_use = self.not_compared.remove(&used);
                 if let Some(old_id) = self.ids.get(&used).filter(|old_id| is_first_use && **old_id != new_id) {
-                    tracing::warn!(
+                    log_failure!(
+                        warn,
+                        diagnosis!(
+                            "a schema has another id than in an earlier run, so keys that it encodes move to other \
+                             partitions, and earlier records may be unreadable"
+                        )
+                        .with_remedy(
+                            "restore the registry with its old ids; `tailpost verify` checks the published records"
+                        ),
                         subject = one_line_excerpt(used.schema.subject.as_bytes()),
                         old_id,
-                        new_id,
-                        "a schema has another id than in an earlier run, so keys that it encodes move to other \
-                         partitions, and earlier records may be unreadable. Remedy: restore the registry with its old \
-                         ids; `tailpost verify` checks the published records"
+                        new_id
                     );
                 }
                 has_changed |= self.ids.insert(used, new_id) != Some(new_id);
@@ -117,11 +126,12 @@ impl SchemaIdNote {
     fn save(&mut self) {
         let failure = self.file.write_json(&Vec::from_iter(&self.ids)).err();
         if let (false, Some(error)) = (self.is_unsaved, &failure) {
-            tracing::warn!(
+            log_failure!(
+                warn,
+                diagnosis!("cannot save the schema ids in use, so the next run cannot warn of a changed id")
+                .with_remedy("make the state folder writable"),
                 %error,
-                file = %self.file.path.display(),
-                "cannot save the schema ids in use, so the next run cannot warn of a changed id. Remedy: make the state \
-                 folder writable"
+                file = %self.file.path.display()
             );
         }
         self.is_unsaved = failure.is_some();

@@ -1,22 +1,20 @@
 //! Finds traces in the stores that a pipeline file can reach: checkpoints from before a change of the file, and dead letters.
 
+use super::{EarlierRunTrace, FoundTraces, TraceOrigin};
+use crate::checkpoints::{Document, kafka};
+use crate::dead_letters::{DeadLetterCounter, DeadLetterLocation};
+use crate::shared::SharedStoreClient;
+use futures_util::future::join_all;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
-
-use futures_util::future::join_all;
 use tailpost_config as config;
 use tailpost_config::pipeline::NatsBucket;
 use tailpost_config::{
     CheckpointConfig, CheckpointTopic, DeadLetterStorage, Pipeline, QueueTarget, SharedStorage, SinkConfig,
 };
-use tailpost_core::report::error_text::error_chain;
+use tailpost_core::report::{Diagnosis, Failure, diagnosis};
 use tokio::time::timeout;
-
-use super::{EarlierRunTrace, FoundTraces, TraceOrigin};
-use crate::checkpoints::{Document, kafka};
-use crate::dead_letters::{DeadLetterCounter, DeadLetterLocation};
-use crate::shared::SharedStoreClient;
 
 /// How long a start waits for a store that it may never have used.
 const SEARCH_TIMEOUT: Duration = Duration::from_secs(5);
@@ -40,14 +38,14 @@ pub(super) async fn find_earlier_runs_in_stores(pipeline: &Pipeline, state_dir: 
     let mut traces = FoundTraces::default();
     for (store, result) in stores.iter().zip(join_all(searches).await) {
         match (
-            result.unwrap_or_else(|_| Err(format!("no answer within {SEARCH_TIMEOUT:?}"))),
+            result.unwrap_or_else(|_| Err(diagnosis!("no answer within {SEARCH_TIMEOUT:?}"))),
             store,
         ) {
             (Ok(found), _) => traces.found.extend(found),
             (Err(_), SearchedStore::SourceTable(_)) => {}
             (Err(reason), _) => traces
                 .unread
-                .push(format!("{}: {reason}", store.describe_location(pipeline, state_dir))),
+                .push(diagnosis!("{}: {reason}", store.describe_location(pipeline, state_dir))),
         }
     }
     traces
@@ -109,12 +107,12 @@ impl SearchedStore {
         &self,
         pipeline: &Pipeline,
         state_dir: &Path,
-    ) -> Result<Vec<EarlierRunTrace>, String> {
+    ) -> Result<Vec<EarlierRunTrace>, Diagnosis> {
         let place = self.describe_location(pipeline, state_dir);
         let documents = match self {
             Self::Topic(cluster, topic) => {
                 let documents = kafka::read_all_documents(Arc::clone(cluster), topic.clone()).await;
-                documents.map_err(|error| error_chain(&error))?
+                documents.map_err(|error| error.diagnosis())?
             }
             Self::Shared(store) | Self::SourceTable(store) => {
                 let text = SharedStoreClient::new(store, &pipeline.name).read_checkpoint().await;
@@ -142,12 +140,12 @@ impl SearchedStore {
     }
 }
 
-async fn has_dead_letters(pipeline: &Pipeline, state_dir: &Path) -> Result<bool, String> {
+async fn has_dead_letters(pipeline: &Pipeline, state_dir: &Path) -> Result<bool, Diagnosis> {
     let Some(mut counter) = DeadLetterCounter::new(pipeline, state_dir) else {
         return Ok(false);
     };
     let counted = tokio::task::spawn_blocking(move || counter.count()).await;
     let counts = counted.map_err(|panic| panic.to_string())?;
-    let counts = counts.map_err(|error| error_chain(&error))?;
+    let counts = counts.map_err(|error| error.diagnosis())?;
     Ok(counts.open + counts.replayed > 0)
 }

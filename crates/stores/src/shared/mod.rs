@@ -18,16 +18,25 @@ pub use redis::RedisCheckpoint;
 use tailpost_config::{CheckpointConfig, DeadLetterStorage, Pipeline, SharedStorage};
 use tailpost_core::delivery::{DeliveryError, DeliveryErrorKind};
 use tailpost_core::report::finding::Finding;
+use tailpost_core::report::{Diagnosis, diagnosis};
 use tokio::time::timeout;
 
 /// How long one operation may take, including its connection.
 const OPERATION_TIMEOUT: Duration = Duration::from_secs(30);
-const NO_PRIMARY: &str = "each server is read-only, expected a primary. Remedy: correct `dsn`";
-const OTHER_TABLE: &str =
-    "the table has other columns, expected a table that tailpost created. Remedy: set `table` to a new name";
 
-const NO_DELETE: &str = "the user may not delete from the table, which `tailpost dlq purge` and the clean-up's notes \
-                         need. Remedy: grant the user DELETE on it";
+fn no_primary() -> Diagnosis {
+    diagnosis!("each server is read-only, expected a primary").with_remedy("correct `dsn`")
+}
+
+fn other_table() -> Diagnosis {
+    diagnosis!("the table has other columns, expected a table that tailpost created")
+        .with_remedy("set `table` to a new name")
+}
+
+fn no_delete() -> Diagnosis {
+    diagnosis!("the user may not delete from the table, which `tailpost dlq purge` and the clean-up's notes need")
+        .with_remedy("grant the user DELETE on it")
+}
 
 /// A set of documents of one pipeline.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -210,7 +219,7 @@ impl SharedStoreClient {
     operation!(free_bytes(collection: DocumentCollection) -> Option<u64>);
 
     fn error_with_store_name(&self, error: DeliveryError) -> DeliveryError {
-        let text = format!("cannot use {}: {}", self.place, error.text);
+        let text = diagnosis!("cannot use {}: {}", self.place, error.text);
         let kind = match error.kind {
             DeliveryErrorKind::Unavailable => error.kind,
             _ => DeliveryErrorKind::Refused,
@@ -296,9 +305,9 @@ async fn with_grant_statements(mut finding: Finding, place: &SharedStorage) -> F
         SharedStorage::Mysql { dsn, table } => mysql::grant_statement(dsn, table).await,
         _ => None,
     };
-    if let Some(remedy) = &mut finding.diagnosis.remedy {
-        remedy.extend(statements.map(|statements| format!(": run {statements}")));
-    }
+    finding.diagnosis = finding
+        .diagnosis
+        .with_remedies(statements.map(|statements| format!("run {statements}")));
     finding
 }
 

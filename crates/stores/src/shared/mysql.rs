@@ -1,18 +1,16 @@
 //! The shared state in a table of MySQL or MariaDB.
 
-use std::sync::Arc;
-
+use super::{DocumentCollection, SharedStoreBackend, StoreContent, no_delete, no_primary, other_table};
 use rustls::ClientConfig;
+use std::sync::Arc;
 use tailpost_clients::mysql::account::query_user_at_host;
 use tailpost_clients::mysql::client::MysqlClient;
 use tailpost_clients::mysql::{MysqlClientError, accepts_writes, quote_string_literal};
 use tailpost_clients::tls;
 use tailpost_config::{MysqlDsn, MysqlHost, StateTable};
 use tailpost_core::delivery::{DeliveryError, DeliveryErrorKind};
-use tailpost_core::report::error_text::error_chain;
 use tailpost_core::report::finding::Finding;
-
-use super::{DocumentCollection, NO_DELETE, NO_PRIMARY, OTHER_TABLE, SharedStoreBackend, StoreContent};
+use tailpost_core::report::{Failure, diagnosis};
 
 const COLUMNS: &str = "(pipeline varchar(63) NOT NULL, kind varchar(32) NOT NULL, id bigint NOT NULL, owner varchar(64), \
                        document longtext, PRIMARY KEY (pipeline, kind, id)) \
@@ -41,8 +39,8 @@ impl MysqlStoreBackend {
     /// Connects to the first server that can be written to.
     pub(super) async fn connect(dsn: &MysqlDsn, table: &StateTable, pipeline: &str) -> Result<Self, DeliveryError> {
         let tls =
-            tls::client_config(&dsn.ssl, tls::MYSQL).map_err(|error| DeliveryError::refused(error_chain(&error)))?;
-        let mut last = DeliveryError::unavailable(NO_PRIMARY.to_owned());
+            tls::client_config(&dsn.ssl, tls::MYSQL).map_err(|error| DeliveryError::refused(error.diagnosis()))?;
+        let mut last = DeliveryError::unavailable(no_primary());
         for host in &dsn.hosts {
             match Box::pin(connect_if_writable(dsn, host, &tls)).await {
                 Ok(Some(client)) => {
@@ -53,11 +51,11 @@ impl MysqlStoreBackend {
                     });
                 }
                 Ok(None) => {}
-                Err(error) if error.is_transient() => last = DeliveryError::unavailable(error_chain(&error)),
+                Err(error) if error.is_transient() => last = DeliveryError::unavailable(error.diagnosis()),
                 Err(ref error @ MysqlClientError::Server { ref source, .. }) if source.code == DATABASE_DENIED => {
                     last = to_delivery_error(error);
                 }
-                Err(error) => last = DeliveryError::refused(error_chain(&error)),
+                Err(error) => last = DeliveryError::refused(error.diagnosis()),
             }
         }
         Err(last)
@@ -79,7 +77,7 @@ impl MysqlStoreBackend {
             .map_err(|error| to_delivery_error(&error))?;
         is_primary
             .then_some(())
-            .ok_or_else(|| DeliveryError::unavailable(NO_PRIMARY.to_owned()))
+            .ok_or_else(|| DeliveryError::unavailable(no_primary()))
     }
 
     fn create_table_sql(&self) -> String {
@@ -123,7 +121,7 @@ impl SharedStoreBackend for MysqlStoreBackend {
             .await
         {
             Err(error) if error.kind == DeliveryErrorKind::Refused => {
-                Ok(vec![Finding::warning(content.name(), NO_DELETE)])
+                Ok(vec![Finding::warning(content.name(), no_delete())])
             }
             result => result.map(|_| Vec::new()),
         }
@@ -211,7 +209,7 @@ impl SharedStoreBackend for MysqlStoreBackend {
         let ids = self
             .select_column("id", self.pipeline_rows_condition(collection.name()))
             .await?;
-        let number = |id: &String| id.parse().map_err(|_| DeliveryError::refused(OTHER_TABLE.to_owned()));
+        let number = |id: &String| id.parse().map_err(|_| DeliveryError::refused(other_table()));
         ids.iter().map(number).collect()
     }
 
@@ -263,17 +261,17 @@ pub(super) async fn grant_statement(dsn: &MysqlDsn, table: &StateTable) -> Optio
 
 fn to_delivery_error(error: &MysqlClientError) -> DeliveryError {
     let MysqlClientError::Server { source, .. } = error else {
-        return DeliveryError::unavailable(error_chain(error));
+        return DeliveryError::unavailable(error.diagnosis());
     };
     let message = &source.message;
     match source.code {
-        DATABASE_DENIED | 1142 | 1143 => DeliveryError::refused(format!(
-            "{message}, expected the rights for the table. Remedy: grant the user CREATE, SELECT, INSERT, UPDATE and \
-             DELETE on it"
-        ))
+        DATABASE_DENIED | 1142 | 1143 => DeliveryError::refused(
+            diagnosis!("{message}, expected the rights for the table")
+                .with_remedy("grant the user CREATE, SELECT, INSERT, UPDATE and DELETE on it"),
+        )
         .needing_grant(),
-        1049 => DeliveryError::refused(format!("{message}. Remedy: create the database, or correct `table`")),
-        1054 | 1364 => DeliveryError::refused(format!("{message}. Remedy: {OTHER_TABLE}")),
+        1049 => DeliveryError::refused(diagnosis!("{message}").with_remedy("create the database, or correct `table`")),
+        1054 | 1364 => DeliveryError::refused(diagnosis!("{message}: {}", other_table())),
         _ => DeliveryError::unavailable(message.clone()),
     }
 }

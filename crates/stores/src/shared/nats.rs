@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 use tailpost_clients::nats::{NatsConnection, StreamSettings};
 use tailpost_config::{NatsBucket, NatsConfig};
 use tailpost_core::delivery::DeliveryError;
+use tailpost_core::report::diagnosis;
 use tailpost_core::report::finding::Finding;
 
 use super::nats_object::{FailedWrite, NewObject, chunk_subject, metadata_subject};
@@ -198,10 +199,12 @@ impl NatsStoreBackend {
                 // The operator needs the first error.
                 let _ = self.purge_subject(subject).await;
             }
-            return Err(to_delivery_error(format!(
-                "its object store does not take `{name}`: {error}. Remedy: if it is full, raise `max_bytes` of the stream \
-                 `OBJ_{bucket}` or the account's limit, or purge dead letters that you no longer need"
-            )));
+            return Err(DeliveryError::unavailable(
+                diagnosis!("its object store does not take `{name}`: {error}").with_remedy(format!(
+                    "if it is full, raise `max_bytes` of the stream `OBJ_{bucket}` or the account's limit, or purge \
+                     dead letters that you no longer need"
+                )),
+            ));
         }
         match earlier {
             Some(earlier) => self.purge_subject(chunk_subject(bucket, &earlier.nuid)).await,
@@ -276,18 +279,18 @@ impl SharedStoreBackend for NatsStoreBackend {
             ..StreamSettings::default()
         });
         if bucket.max_age > 0 {
-            let text = format!("bucket `{name}` has a TTL, so it forgets the {what}. Remedy: set its TTL to 0");
+            let text =
+                diagnosis!("bucket `{name}` has a TTL, so it forgets the {what}").with_remedy("set its TTL to 0");
             findings.push(Finding::bad(what, text));
         }
         if bucket.storage == "memory" {
-            let text = format!("bucket `{name}` is kept in memory only. Remedy: use a bucket with file storage");
+            let text =
+                diagnosis!("bucket `{name}` is kept in memory only").with_remedy("use a bucket with file storage");
             findings.push(Finding::warning(what, text));
         }
         if bucket.num_replicas == 1 && self.connection.client.server_info().connect_urls.len() > 1 {
-            let text = format!(
-                "bucket `{name}` has one replica in a cluster, so it fails with one server. Remedy: give it 3 \
-                 replicas; for a new bucket, set `replicas: 3`"
-            );
+            let text = diagnosis!("bucket `{name}` has one replica in a cluster, so it fails with one server")
+                .with_remedy("give it 3 replicas; for a new bucket, set `replicas: 3`");
             findings.push(Finding::warning(what, text));
         }
         Ok(findings)

@@ -13,12 +13,13 @@ use tailpost_config::{PostgresDsn, StateTable};
 use tailpost_core::delivery::DeliveryError;
 use tailpost_core::report::error_text::error_chain;
 use tailpost_core::report::finding::Finding;
+use tailpost_core::report::{Failure, diagnosis};
 use tokio_postgres::error::SqlState;
 use tokio_postgres::types::{FromSqlOwned, ToSql, Type};
 use tokio_postgres::{Client, Row};
 use tokio_util::task::AbortOnDropHandle;
 
-use super::{DocumentCollection, NO_DELETE, NO_PRIMARY, OTHER_TABLE, SharedStoreBackend, StoreContent};
+use super::{DocumentCollection, SharedStoreBackend, StoreContent, no_delete, no_primary, other_table};
 
 const GRANT: &str =
     "grant the user CREATE on the table's schema, or create the table and grant SELECT, INSERT, UPDATE and DELETE";
@@ -123,7 +124,7 @@ impl SharedStoreBackend for PostgresStoreBackend {
             .map_err(to_delivery_error)?;
         Ok(rows
             .iter()
-            .map(|_| Finding::warning(content.name(), NO_DELETE))
+            .map(|_| Finding::warning(content.name(), no_delete()))
             .collect())
     }
 
@@ -137,9 +138,9 @@ impl SharedStoreBackend for PostgresStoreBackend {
         if first_column_values::<bool>(Some(rows.map_err(to_delivery_error)?))? == [true] {
             Ok(())
         } else {
-            Err(DeliveryError::refused(format!(
-                "the user may not create the table, or not insert into it. Remedy: {GRANT}"
-            ))
+            Err(DeliveryError::refused(
+                diagnosis!("the user may not create the table, or not insert into it").with_remedy(GRANT),
+            )
             .needing_grant())
         }
     }
@@ -233,8 +234,8 @@ impl SharedStoreBackend for PostgresStoreBackend {
 
 /// Logs in to the first of the DSN's servers that can be written to.
 async fn connect_to_primary(dsn: &PostgresDsn) -> Result<BackendConnection, DeliveryError> {
-    let tls = tls::client_config(&dsn.ssl, tls::LIBPQ).map_err(|error| DeliveryError::refused(error_chain(&error)))?;
-    let mut last = NO_PRIMARY.to_owned();
+    let tls = tls::client_config(&dsn.ssl, tls::LIBPQ).map_err(|error| DeliveryError::refused(error.diagnosis()))?;
+    let mut last = no_primary();
     for endpoint in PostgresEndpoint::list_from_dsn(dsn) {
         let writable = async {
             let mut backend = login::connect(dsn, &endpoint, &tls, ConnectionKind::Ordinary).await?;
@@ -246,8 +247,8 @@ async fn connect_to_primary(dsn: &PostgresDsn) -> Result<BackendConnection, Deli
         match writable.await {
             Ok(Some(backend)) => return Ok(backend),
             Ok(None) => {}
-            Err(error) if error.is_transient() => last = error_chain(&error),
-            Err(error) => return Err(DeliveryError::refused(error_chain(&error))),
+            Err(error) if error.is_transient() => last = error.diagnosis(),
+            Err(error) => return Err(DeliveryError::refused(error.diagnosis())),
         }
     }
     Err(DeliveryError::unavailable(last))
@@ -258,7 +259,7 @@ fn first_column_values<T: FromSqlOwned>(rows: Option<Vec<Row>>) -> Result<Vec<T>
     let values = rows.into_iter().flatten().map(|row| row.try_get(0));
     values
         .collect::<Result<_, _>>()
-        .map_err(|_| DeliveryError::refused(OTHER_TABLE.to_owned()))
+        .map_err(|_| DeliveryError::refused(other_table()))
 }
 
 /// The SQL with which an administrator prepares the table for the DSN's user.
@@ -282,11 +283,11 @@ fn to_delivery_error(error: tokio_postgres::Error) -> DeliveryError {
     let message = error.message();
     match error.code().code() {
         "42501" | "3F000" => {
-            DeliveryError::refused(format!("{message}, expected the rights for the table. Remedy: {GRANT}"))
+            DeliveryError::refused(diagnosis!("{message}, expected the rights for the table").with_remedy(GRANT))
                 .needing_grant()
         }
         "42703" | "42P10" | "42804" | "42883" | "42809" => {
-            DeliveryError::refused(format!("{message}. Remedy: {OTHER_TABLE}"))
+            DeliveryError::refused(diagnosis!("{message}: {}", other_table()))
         }
         _ => DeliveryError::unavailable(message.to_owned()),
     }

@@ -11,6 +11,7 @@ use proof::{Limit, RunFacts};
 use report::{PastEventsReport, choose_verdict};
 use tailpost_config::{ErrorPolicy, LoadedPipeline, Pipeline};
 use tailpost_core::position::Position;
+use tailpost_core::report::{Diagnosis, diagnosis};
 use tailpost_core::row::NameCase;
 use tailpost_factories::sources;
 use tailpost_readers::comparison::MAX_TOPICS;
@@ -101,7 +102,8 @@ pub(super) async fn verify_past_time_range(
     if arguments.json {
         notes.extend(coverage.notes);
     }
-    let mut risks = [coverage.failures, capture_faults].concat();
+    let mut risks = coverage.failures;
+    risks.extend(capture_faults.iter().map(Diagnosis::line));
     risks.extend(super::describe_unverified_sinks(pipeline));
     let report = PastEventsReport {
         verdict: choose_verdict(&tally.counts, !risks.is_empty(), pipeline.sink.is_exactly_once()),
@@ -238,7 +240,7 @@ fn add_facts_about_events(facts: RunFacts, tally: &OutcomeTally) -> RunFacts {
 async fn scan_events_into_comparison(
     mut scan: EventScan,
     comparison: &mut PastEventsComparison,
-) -> Result<Vec<String>, VerifyError> {
+) -> Result<Vec<Diagnosis>, VerifyError> {
     let mut bar = ProgressBar::new("events read from the database");
     while let Some(events) = scan.next_events().await? {
         events
@@ -263,7 +265,9 @@ async fn describe_first_unpublished_event(pipeline: &Pipeline, checkpoint: Posit
                 ScanOutcome::Record(_) => {
                     "`tailpost status` shows whether the pipeline runs, and what the target answers".to_owned()
                 }
-                ScanOutcome::Refused(error, ErrorPolicy::Halt) => format!("It halts the pipeline: {}", error.problem),
+                ScanOutcome::Refused(error, ErrorPolicy::Halt) => {
+                    diagnosis!("It halts the pipeline: {}", error.problem).line()
+                }
                 ScanOutcome::Refused(..) | ScanOutcome::Filtered(_) => continue,
             };
             let time = Timestamp::from_microsecond(event.time_us).unwrap_or_default();

@@ -2,16 +2,18 @@
 
 mod report;
 
-use std::sync::Arc;
-use std::time::{Duration, Instant};
-
+use super::{VerifyArguments, VerifyError, VerifyVerdict};
+use crate::cli::shared::progress::ProgressBar;
+use crate::cli::shared::signals::stop_on_signals;
 use clap::Args;
 use globset::{Glob, GlobMatcher};
 use jiff::Timestamp;
 use report::{log_new_kind, print_report};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
 use tailpost_config::Pipeline;
 use tailpost_config::syntax::quantity::parse_duration;
-use tailpost_core::report::error_text::error_chain;
+use tailpost_core::report::Failure;
 use tailpost_readers::comparison::fingerprint::Fingerprinter;
 use tailpost_readers::comparison::live::{READ_INTERVAL, RecordPairing};
 use tailpost_readers::comparison::live_report::RehearsalReport;
@@ -22,10 +24,6 @@ use tailpost_readers::read_back::{ReadPurpose, StartTimeByTopic, TargetReader, U
 use tailpost_readers::scan::{EventScan, ScanOutcome, ScannedEvent};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
-
-use super::{VerifyArguments, VerifyError, VerifyVerdict};
-use crate::cli::shared::progress::ProgressBar;
-use crate::cli::shared::signals::stop_on_signals;
 
 /// A shorter `--for` still waits this long for the start of the stream.
 const START_TIMEOUT: Duration = Duration::from_secs(10);
@@ -95,10 +93,11 @@ pub(super) async fn compare_live_with_other_relay(
     let _signals = AbortOnDropHandle::new(stop_on_signals(stop.clone()).map_err(VerifyError::Signals)?);
     let mut scan = EventScan::open_new_events(pipeline).await?;
     let mut ended = rehearsal.compare_live_events(&mut scan, &stop).await;
-    let never_started = (!scan.has_started()).then(|| NEVER_STARTED.to_owned());
+    let never_started = (!scan.has_started()).then(|| NEVER_STARTED.into());
     let risks = scan
         .reasons_events_may_be_missing()
         .into_iter()
+        .map(|risk| risk.line())
         .chain(super::describe_unverified_sinks(pipeline));
     rehearsal.pairing.report.risks.extend(risks);
     scan.close().await;
@@ -112,7 +111,7 @@ pub(super) async fn compare_live_with_other_relay(
         Err(error) if report.counts.events == 0 => Err(error),
         ended => print_report(
             report,
-            ended.err().map(|error| error_chain(&error)).or(never_started),
+            ended.err().map(|error| error.diagnosis()).or(never_started),
             arguments.json,
         ),
     }

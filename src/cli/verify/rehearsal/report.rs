@@ -2,6 +2,7 @@
 
 use serde::Serialize;
 use serde_json::json;
+use tailpost_core::report::Diagnosis;
 use tailpost_core::report::plural::{agree, count_of};
 use tailpost_readers::comparison::live_report::{Occurrences, RehearsalCounts, RehearsalReport};
 use tailpost_readers::comparison::record_difference::DifferenceKind;
@@ -24,7 +25,7 @@ pub(super) fn log_new_kind(kind: &DifferenceKind) {
 /// `failure` is the error that ended the rehearsal early.
 pub(super) fn print_report(
     mut report: RehearsalReport,
-    failure: Option<String>,
+    failure: Option<Diagnosis>,
     as_json: bool,
 ) -> Result<VerifyVerdict, VerifyError> {
     let RehearsalCounts {
@@ -37,11 +38,11 @@ pub(super) fn print_report(
     let not_compared = events - same - different - skipped;
     report.counts.not_compared = not_compared;
     let risk = failure.or_else(|| match (not_compared, same + different) {
-        (0, 0) => Some("no event was compared: let the application write some".to_owned()),
+        (0, 0) => Some("no event was compared: let the application write some".into()),
         (0, _) => None,
-        _ => Some("more records waited for their partner than fit into memory: repeat this under less load".to_owned()),
+        _ => Some("more records waited for their partner than fit into memory: repeat this under less load".into()),
     });
-    report.risks.extend(risk);
+    report.risks.extend(risk.as_ref().map(Diagnosis::line));
     let verdict = match (report.differences.is_empty(), report.risks.first()) {
         (false, _) => VerifyVerdict::Faulty,
         (true, Some(_)) => VerifyVerdict::CannotKnow,

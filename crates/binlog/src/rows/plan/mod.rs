@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use tailpost_core::event::UnreadableReason;
+use tailpost_core::report::Failure;
 use tailpost_core::report::plural::count_of;
 use tailpost_core::row::{CellValue, Column, ColumnKind, NameCase, Row, Table};
 
@@ -38,16 +39,17 @@ pub struct TableDecodePlan {
 }
 
 /// Why a table's rows cannot be decoded. The error persists until the server's settings, the table or tailpost change.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error, Failure)]
 pub enum PlanError {
-    #[error("the binlog has no column names for `{table}`. Remedy: set binlog_row_metadata=FULL on the server")]
+    #[error("the binlog has no column names for `{table}`")]
+    #[remedy("set binlog_row_metadata=FULL on the server")]
     NoNames { table: String },
     #[error(
-        "`{table}` has {columns} in the database, expected {expected} as in the binlog: the table was altered \
-         after the rows were written, or has hidden columns that only the binlog shows. Remedy: set \
-         binlog_row_metadata=FULL on the server",
+        "`{table}` has {columns} in the database, expected {expected} as in the binlog: the table was altered after \
+         the rows were written, or has hidden columns that only the binlog shows",
         columns = count_of(.found, "columns")
     )]
+    #[remedy("set binlog_row_metadata=FULL on the server")]
     ColumnCount {
         table: String,
         found: usize,
@@ -55,8 +57,9 @@ pub enum PlanError {
     },
     #[error(
         "column `{column}` of `{table}` is {found} in the database, expected {expected} as in the binlog: the column \
-         was altered after the rows were written. Remedy: set binlog_row_metadata=FULL on the server"
+         was altered after the rows were written"
     )]
+    #[remedy("set binlog_row_metadata=FULL on the server")]
     DoesNotFit {
         table: String,
         column: String,

@@ -1,3 +1,5 @@
+use tailpost_core::report::Failure;
+
 use super::*;
 use crate::rows::table_map::TableMapFlavor;
 use crate::rows::tests::golden::GOLDEN;
@@ -28,7 +30,7 @@ fn varchar() -> SampleColumn {
 }
 
 fn error(map: &TableMap, described: Option<&DescribedTable>) -> String {
-    TableDecodePlan::new(map, described).unwrap_err().to_string()
+    TableDecodePlan::new(map, described).unwrap_err().diagnosis().line()
 }
 
 #[test]

@@ -13,6 +13,7 @@ use std::mem;
 use bytes::Bytes;
 pub use row_splitter::{RowSplitter, SplitRow};
 use tailpost_core::event::UnreadableReason;
+use tailpost_core::report::diagnosis;
 use tailpost_core::report::error_text::error_chain;
 use tailpost_core::report::plural::count_of;
 use tailpost_core::row::{CellValue, Row};
@@ -158,8 +159,9 @@ impl<'p> RowIterator<'p> {
         let reasons = bad_cells.into_iter().map(|(index, error)| {
             let column = self.walk.column_name(index);
             UnreadableReason {
-                reason: format!("column `{column}` cannot be read: {}", error_chain(&error)),
+                reason: diagnosis!("column `{column}` cannot be read: {}", error_chain(&error)),
                 columns: Some(vec![column]),
+                is_layout_mismatch: false,
             }
         });
         reasons.collect()

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 
 use bytes::Buf;
 use rdkafka::groups::GroupMemberInfo;
+use tailpost_core::report::{Diagnosis, diagnosis};
 use tailpost_core::status::group_view::{GroupMember, PipelineNames};
 
 use super::announcement::MachineId;
@@ -48,13 +49,13 @@ pub(super) fn machine_names_for_pipeline<'a>(
 ///
 /// # Errors
 /// The reason why there is no description, with the remedy.
-pub(super) fn fetch_group_description(admin: &KafkaAdmin, place: &GroupCluster) -> Result<GroupDescription, String> {
+pub(super) fn fetch_group_description(admin: &KafkaAdmin, place: &GroupCluster) -> Result<GroupDescription, Diagnosis> {
     let id = place.name.consumer_group_id();
     let list = admin.client.inner().fetch_group_list(Some(&id), REQUEST_TIMEOUT);
     // A failed request for metadata also makes the client learn its brokers again.
     let list = list.map_err(|error| match admin.fetch_metadata(None) {
-        Ok(_) => format!("a broker does not list its groups ({error}). Remedy: check the brokers"),
-        Err(_) => server_timeout_message(admin.brokers()),
+        Ok(_) => diagnosis!("a broker does not list its groups ({error})").with_remedy("check the brokers"),
+        Err(_) => server_timeout_message(admin.brokers()).into(),
     })?;
     let Some(group) = list.groups().first() else {
         return Ok(GroupDescription::default());

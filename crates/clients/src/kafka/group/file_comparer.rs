@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use rdkafka::consumer::BaseConsumer;
 use rdkafka::error::{KafkaError, KafkaResult};
+use tailpost_core::report::{Diagnosis, diagnosis, log_failure};
 use tailpost_core::status::group_view::{FileDifference, FileSummaries, PipelineNames};
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;
@@ -63,7 +64,7 @@ pub(super) struct GroupFileComparer {
     retry_at: Instant,
     /// The versions of each pipeline whose difference is in the log.
     logged_versions: BTreeMap<String, PipelineFileVersions>,
-    logged_refusal: Option<String>,
+    logged_refusal: Option<Diagnosis>,
 }
 
 impl GroupFileComparer {
@@ -195,8 +196,9 @@ impl GroupFileComparer {
                 tracing::info!("this machine announces its files to the group again");
             }
         } else if let Some(error) = refusal.filter(|reason| self.logged_refusal.as_ref() != Some(reason)) {
-            tracing::warn!(
-                error,
+            log_failure!(
+                warn,
+                error = error,
                 "the group cannot compare this machine's files, so a file that selects less may run"
             );
             self.logged_refusal = Some(error);
@@ -205,7 +207,7 @@ impl GroupFileComparer {
     }
 
     /// Returns Kafka's refusal, if any; or `None` if the answer is missing or outdated.
-    fn fetch_and_merge_announcements(&mut self, members: &[DescribedMember]) -> Option<Option<String>> {
+    fn fetch_and_merge_announcements(&mut self, members: &[DescribedMember]) -> Option<Option<Diagnosis>> {
         let names = self.files.keys().cloned().collect();
         let answer = self
             .with_consumer_unless_leaving(|consumer| offsets::read_announcements(consumer, &self.place.name, &names))?;
@@ -227,7 +229,7 @@ impl GroupFileComparer {
     }
 
     /// The texts to write now. Sets `refusal` if a text is too long.
-    fn encode_pending_announcements(&mut self, refusal: &mut Option<String>) -> BTreeMap<String, String> {
+    fn encode_pending_announcements(&mut self, refusal: &mut Option<Diagnosis>) -> BTreeMap<String, String> {
         let retries = self.retry_at <= Instant::now();
         if retries {
             self.retry_at = Instant::now() + RETRY_INTERVAL;
@@ -240,14 +242,19 @@ impl GroupFileComparer {
             let was_shortened = files.announcement_omits_table_patterns();
             let Some(text) = files.encode_announcements() else {
                 files.mark_announcement_refused();
-                *refusal = Some("the announcements of all machines are too long. Remedy: split the group".to_owned());
+                *refusal =
+                    Some(diagnosis!("the announcements of all machines are too long").with_remedy("split the group"));
                 continue;
             };
             if files.announcement_omits_table_patterns() && !was_shortened {
-                tracing::warn!(
-                    name,
-                    "the pipeline file has too many patterns for the group to compare, so a file that selects less may \
-                     run. Remedy: join names with `*`"
+                log_failure!(
+                    warn,
+                    diagnosis!(
+                        "the pipeline file has too many patterns for the group to compare, so a file that selects \
+                         less may run"
+                    )
+                    .with_remedy("join names with `*`"),
+                    name
                 );
             }
             texts.insert(name.clone(), text);
@@ -263,7 +270,7 @@ impl GroupFileComparer {
         self.link.consumer.upgrade().map(|consumer| call(&consumer))
     }
 
-    fn log_and_explain_broker_rejection(&self, error: &KafkaError) -> Option<String> {
+    fn log_and_explain_broker_rejection(&self, error: &KafkaError) -> Option<Diagnosis> {
         tracing::debug!(%error, "cannot read or write the group's offsets");
         offsets::explain_offset_access_error(error, &self.place.name)
     }

@@ -6,6 +6,7 @@ use rdkafka::admin::AdminOptions;
 use rdkafka::error::{KafkaError, KafkaResult};
 use tailpost_config::KafkaConfig;
 use tailpost_core::delivery::DeliveryError;
+use tailpost_core::report::Diagnosis;
 
 use super::description::fetch_group_description;
 use super::{GroupCluster, GroupName};
@@ -25,7 +26,7 @@ pub struct ControlTopic {
 
 impl ControlTopic {
     /// Finds the pipeline's topic in each group of the cluster. This call blocks.
-    pub fn find_all(kafka: &KafkaConfig, pipeline: &str) -> Result<Vec<Self>, String> {
+    pub fn find_all(kafka: &KafkaConfig, pipeline: &str) -> Result<Vec<Self>, Diagnosis> {
         let admin = Arc::new(KafkaAdmin::new(kafka).map_err(|error| explain_client_error(&error, kafka))?);
         let metadata = admin
             .fetch_metadata(None)

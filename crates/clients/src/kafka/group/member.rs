@@ -9,6 +9,7 @@ use rdkafka::consumer::{BaseConsumer, Consumer, ConsumerContext};
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 use rdkafka::topic_partition_list::TopicPartitionList;
 use rdkafka::types::RDKafkaRespErr;
+use tailpost_core::report::{Diagnosis, diagnosis};
 use tailpost_core::status::group_view::{FileSummaries, GroupView, PipelineNames};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
@@ -141,7 +142,7 @@ fn poll_until_stopped(
             if topics.is_empty() {
                 consumer.unsubscribe();
             } else if let Err(error) = consumer.subscribe(&topics.iter().map(String::as_str).collect::<Vec<_>>()) {
-                context.record_broker_rejection(format!("cannot subscribe to the control topics: {error}"));
+                context.record_broker_rejection(diagnosis!("cannot subscribe to the control topics: {error}"));
             }
         }
         // The context has already seen any error that this call returns.
@@ -201,7 +202,7 @@ impl GroupConsumerContext {
         self.runtime.block_on(waiting);
     }
 
-    fn record_broker_rejection(&self, text: String) {
+    fn record_broker_rejection(&self, text: Diagnosis) {
         let changes = |state: &mut MemberState| state.refusal.replace(text.clone()).as_ref() != Some(&text);
         self.state.send_if_modified(changes);
     }
@@ -231,9 +232,7 @@ impl ClientContext for GroupConsumerContext {
             }
             _ => return,
         };
-        self.record_broker_rejection(format!(
-            "Kafka does not admit this machine ({reason}). Remedy: {remedy}"
-        ));
+        self.record_broker_rejection(diagnosis!("Kafka does not admit this machine ({reason})").with_remedy(remedy));
     }
 }
 

@@ -39,7 +39,7 @@ impl GroupMembership {
             view: watch::Sender::new(GroupView {
                 name: place.name.0.clone(),
                 member,
-                not_ready_because: Some(super::monitor::JOINING.to_owned()),
+                not_ready_because: Some(super::monitor::JOINING.into()),
                 ..GroupView::default()
             }),
         };

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use tailpost_core::report::{Diagnosis, diagnosis, log_failure};
 use tailpost_core::status::group_view::{FileSummaries, GroupMember, GroupView, PipelineNames};
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;
@@ -28,7 +29,7 @@ const MAX_MOVE: Duration = Duration::from_secs(30);
 pub(super) struct MemberState {
     pub(super) is_member: bool,
     /// Why Kafka has refused this machine since its last assignment.
-    pub(super) refusal: Option<String>,
+    pub(super) refusal: Option<Diagnosis>,
 }
 
 pub(super) struct GroupMonitor {
@@ -84,7 +85,7 @@ impl GroupMonitor {
     }
 
     /// Creates the topics that may be missing, and lets the consumer subscribe. Returns the reason if one is missing.
-    async fn ensure_control_topics(&mut self, offered: &PipelineNames) -> Option<String> {
+    async fn ensure_control_topics(&mut self, offered: &PipelineNames) -> Option<Diagnosis> {
         // The list of all topics can be long, so fetch it only for a new file or for a pipeline without a machine.
         if *self.subscribed.borrow() == *offered && self.unassigned.is_empty() {
             return None;
@@ -102,18 +103,18 @@ impl GroupMonitor {
 
     async fn with_admin<T: Send + 'static>(
         &self,
-        work: impl FnOnce(&KafkaAdmin, &GroupCluster) -> Result<T, String> + Send + 'static,
-    ) -> Result<T, String> {
+        work: impl FnOnce(&KafkaAdmin, &GroupCluster) -> Result<T, Diagnosis> + Send + 'static,
+    ) -> Result<T, Diagnosis> {
         let (admin, place) = (Arc::clone(&self.admin), self.place.clone());
         let ended = spawn_blocking(move || work(&admin, &place)).await;
-        ended.unwrap_or_else(|error| Err(error.to_string()))
+        ended.unwrap_or_else(|error| Err(error.to_string().into()))
     }
 
     fn publish_group_view(
         &mut self,
         offered: &PipelineNames,
-        missing_topic: Option<String>,
-        described: Result<GroupDescription, String>,
+        missing_topic: Option<Diagnosis>,
+        described: Result<GroupDescription, Diagnosis>,
     ) {
         let state = self.state.borrow().clone();
         let (description, unanswered) = match described {
@@ -132,20 +133,20 @@ impl GroupMonitor {
         self.unassigned = offered.iter().filter(|name| !has_machine(name)).map(since).collect();
         let orphan = self.unassigned.iter().find(|(_, since)| since.elapsed() >= MAX_MOVE);
         let orphan = orphan.map(|(name, _)| {
-            format!(
-                "Kafka has given pipeline `{name}` to no machine for {MAX_MOVE:?}. Remedy: look for a machine \
-                 that joins again and again, and allow each machine's user to describe the topic `{}`",
+            diagnosis!("Kafka has given pipeline `{name}` to no machine for {MAX_MOVE:?}").with_remedy(format!(
+                "look for a machine that joins again and again, and allow each machine's user to describe the topic \
+                 `{}`",
                 self.place.name.control_topic(name)
-            )
+            ))
         });
         // A refusal that has not ended the membership may be long over.
         let refusal = state.refusal.filter(|_| !state.is_member);
         let problem = refusal.or(unanswered).or(missing_topic).or(orphan);
         let is_joining = !state.is_member && !offered.is_empty();
         let before = self.view.borrow().not_ready_because.clone();
-        match (&problem, before.as_deref()) {
+        match (&problem, before.as_ref()) {
             (Some(error), before) if before != Some(error) => {
-                tracing::warn!(error, "the group cannot spread the pipelines");
+                log_failure!(warn, error = error, "the group cannot spread the pipelines");
             }
             (None, Some(_)) if !is_joining => {
                 tracing::info!(members = members.len(), "this machine is in the group");
@@ -155,7 +156,7 @@ impl GroupMonitor {
         self.view.send_modify(|view| {
             (view.members, view.rebalancing) = (members, description.is_rebalancing);
             view.differing_files = compared.differences;
-            view.not_ready_because = problem.or_else(|| is_joining.then(|| JOINING.to_owned()));
+            view.not_ready_because = problem.or_else(|| is_joining.then(|| JOINING.into()));
         });
     }
 }

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer, ConsumerContext};
 use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode};
 use rdkafka::topic_partition_list::{Offset, TopicPartitionList};
+use tailpost_core::report::{Diagnosis, diagnosis};
 use tailpost_core::status::group_view::PipelineNames;
 
 use super::GroupName;
@@ -50,7 +51,7 @@ pub(super) fn write_announcements<C: ConsumerContext>(
 }
 
 /// Why Kafka refuses to read or write, with the remedy. `None` for the errors of a rebalance or an outage.
-pub(super) fn explain_offset_access_error(error: &KafkaError, group: &GroupName) -> Option<String> {
+pub(super) fn explain_offset_access_error(error: &KafkaError, group: &GroupName) -> Option<Diagnosis> {
     use RDKafkaErrorCode as Code;
     let code = error.rdkafka_error_code()?;
     let remedy = match code {
@@ -83,5 +84,5 @@ pub(super) fn explain_offset_access_error(error: &KafkaError, group: &GroupName)
             group.consumer_group_id()
         ),
     };
-    Some(format!("Kafka refuses the group's offsets ({code}). Remedy: {remedy}"))
+    Some(diagnosis!("Kafka refuses the group's offsets ({code})").with_remedy(remedy))
 }

@@ -6,6 +6,7 @@ use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer};
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 use rdkafka::{Offset, TopicPartitionList};
 use tailpost_core::report::finding::Finding;
+use tailpost_core::report::{Diagnosis, diagnosis};
 use tailpost_core::status::group_view::{FileDifference, FileSummaries};
 
 use super::comparison::PipelineFileVersions;
@@ -29,11 +30,11 @@ pub fn check_group_setup(place: &GroupCluster, files: &FileSummaries) -> Vec<Fin
         Err(text) => return vec![Finding::bad("Kafka", text)],
     };
     let warnings = if description.is_rebalancing {
-        Err("Kafka is assigning the pipelines anew. Remedy: run the check again".to_owned())
+        Err(diagnosis!("Kafka is assigning the pipelines anew").with_remedy("run the check again"))
     } else {
         file_difference_warnings(place, files, &description.members)
     };
-    let warnings = warnings.unwrap_or_else(|reason| vec![format!("cannot compare the machines' files: {reason}")]);
+    let warnings = warnings.unwrap_or_else(|reason| vec![diagnosis!("cannot compare the machines' files: {reason}")]);
     let warnings = warnings.into_iter().map(|text| Finding::warning("files", text));
     std::iter::once(finding).chain(warnings).collect()
 }
@@ -41,7 +42,7 @@ pub fn check_group_setup(place: &GroupCluster, files: &FileSummaries) -> Vec<Fin
 fn check_topics_and_group_access(
     place: &GroupCluster,
     files: &FileSummaries,
-) -> Result<(Finding, GroupDescription), String> {
+) -> Result<(Finding, GroupDescription), Diagnosis> {
     let admin = KafkaAdmin::new(&place.kafka).map_err(|error| explain_client_error(&error, &place.kafka))?;
     let missing = create_missing_topics(
         &admin,
@@ -67,15 +68,18 @@ fn non_member_consumer(place: &GroupCluster) -> Result<TokenRenewingClient<BaseC
 }
 
 /// Joining would move pipelines. A commit needs the same right, and stores nothing for a topic that does not exist.
-fn check_group_join_permission(place: &GroupCluster) -> Result<(), String> {
+fn check_group_join_permission(place: &GroupCluster) -> Result<(), Diagnosis> {
     let (consumer, mut offsets) = (non_member_consumer(place)?, TopicPartitionList::new());
     let added = offsets.add_partition_offset(&place.name.control_topic(""), 0, Offset::Offset(0));
     match added.and_then(|()| consumer.commit(&offsets, CommitMode::Sync)) {
-        Err(KafkaError::ConsumerCommit(RDKafkaErrorCode::GroupAuthorizationFailed)) => Err(format!(
-            "the user may not join the group `{}`. Remedy: allow it to read that group (ACL READ; with IAM, the \
-             actions kafka-cluster:AlterGroup and kafka-cluster:DescribeGroup)",
-            place.name.consumer_group_id()
-        )),
+        Err(KafkaError::ConsumerCommit(RDKafkaErrorCode::GroupAuthorizationFailed)) => {
+            Err(
+                diagnosis!("the user may not join the group `{}`", place.name.consumer_group_id()).with_remedy(
+                    "allow it to read that group (ACL READ; with IAM, the actions kafka-cluster:AlterGroup and \
+                     kafka-cluster:DescribeGroup)",
+                ),
+            )
+        }
         _ => Ok(()),
     }
 }
@@ -85,7 +89,7 @@ fn file_difference_warnings(
     place: &GroupCluster,
     files: &FileSummaries,
     members: &[DescribedMember],
-) -> Result<Vec<String>, String> {
+) -> Result<Vec<Diagnosis>, Diagnosis> {
     if members.is_empty() {
         return Ok(Vec::new());
     }
@@ -102,7 +106,7 @@ fn file_difference_warnings(
             versions.add((file.digest, Some(file.scope.clone())), CHECKED);
         }
         let difference = versions.difference_between_machines(pipeline);
-        warnings.extend(difference.map(|difference| format!("{difference}. {}", FileDifference::REMEDY)));
+        warnings.extend(difference.map(|difference| diagnosis!("{difference}").with_remedy(FileDifference::REMEDY)));
         let is_silent = |member: &&DescribedMember| {
             member.files.contains(pipeline) && member.id.is_none_or(|id| !announcements.contains_key(&id))
         };
@@ -114,12 +118,12 @@ fn file_difference_warnings(
         );
     }
     if !silent.is_empty() {
-        warnings.push(format!(
-            "cannot compare the files on {}. Remedy: upgrade tailpost there, and allow its user to read the topics \
-             that begin with `{}` (ACL READ)",
-            Vec::from_iter(silent).join(", "),
-            place.name.control_topic("")
-        ));
+        warnings.push(
+            diagnosis!("cannot compare the files on {}", Vec::from_iter(silent).join(", ")).with_remedy(format!(
+                "upgrade tailpost there, and allow its user to read the topics that begin with `{}` (ACL READ)",
+                place.name.control_topic("")
+            )),
+        );
     }
     Ok(warnings)
 }

@@ -4,6 +4,7 @@ use rdkafka::error::RDKafkaErrorCode;
 use rdkafka::metadata::MetadataTopic;
 use rdkafka::types::RDKafkaRespErr;
 use tailpost_core::delivery::DeliveryError;
+use tailpost_core::report::{Diagnosis, diagnosis};
 use tailpost_core::status::group_view::PipelineNames;
 
 use super::GroupCluster;
@@ -20,7 +21,7 @@ pub(super) fn create_missing_topics(
     place: &GroupCluster,
     pipelines: &PipelineNames,
     creation: TopicCreationMode,
-) -> Result<usize, String> {
+) -> Result<usize, Diagnosis> {
     let metadata = admin
         .fetch_metadata(None)
         .map_err(|error| DeliveryError::from(error).text)?;
@@ -46,11 +47,11 @@ pub(super) fn create_missing_topics(
             Err(error) => error,
         };
         first_failure.get_or_insert_with(|| {
-            format!(
-                "cannot see or create the control topic `{name}`: {error}. Remedy: create it with one partition, or \
-                 allow the user to create and describe the topics that begin with `{}` (ACL CREATE and DESCRIBE)",
+            diagnosis!("cannot see or create the control topic `{name}`: {error}").with_remedy(format!(
+                "create it with one partition, or allow the user to create and describe the topics that begin with \
+                 `{}` (ACL CREATE and DESCRIBE)",
                 place.name.control_topic("")
-            )
+            ))
         });
         if error.code == RDKafkaErrorCode::OperationTimedOut {
             break;

@@ -10,6 +10,7 @@ use std::time::{Duration, Instant, SystemTime};
 use tailpost_config as config;
 use tailpost_config::KafkaLogin;
 use tailpost_core::delivery::{DeliveryError, DeliveryErrorKind};
+use tailpost_core::report::{Diagnosis, diagnosis, log_failure};
 use tokio::runtime::Builder;
 use tokio::time::sleep;
 use tokio_util::sync::{CancellationToken, DropGuard};
@@ -87,10 +88,10 @@ impl TokenFeed {
     ///
     /// # Errors
     /// The token's issuer refuses the login for good.
-    pub async fn wait_for_login_message(&self) -> Result<String, String> {
+    pub async fn wait_for_login_message(&self) -> Result<String, Diagnosis> {
         loop {
             if let Some(token) = self.0.lock_state().token_or_permanent_error() {
-                let KafkaToken { value, extensions, .. } = token?;
+                let KafkaToken { value, extensions, .. } = token.map_err(Diagnosis::clone)?;
                 let extensions = String::from_iter(
                     extensions
                         .iter()
@@ -172,12 +173,12 @@ impl TokenRenewerState {
     }
 
     /// The token for the clients. Without a valid token, a final refusal becomes their error.
-    fn token_or_permanent_error(&self) -> Option<Result<&KafkaToken, &str>> {
+    fn token_or_permanent_error(&self) -> Option<Result<&KafkaToken, &Diagnosis>> {
         let refusal = self
             .failure
             .as_ref()
             .filter(|error| error.kind == DeliveryErrorKind::Refused);
-        self.valid_token().map(Ok).or(refusal.map(|error| Err(&*error.text)))
+        self.valid_token().map(Ok).or(refusal.map(|error| Err(&error.text)))
     }
 
     fn store_fetch_result(&mut self, fetched: Result<KafkaToken, DeliveryError>) {
@@ -194,9 +195,9 @@ impl TokenRenewerState {
                 }
             }
             Err(error) => {
-                let text = format!("cannot get a token for Kafka: {}", error.text);
+                let text = diagnosis!("cannot get a token for Kafka: {}", error.text);
                 if self.failure.as_ref().is_none_or(|known| known.text != text) {
-                    tracing::warn!(error = text, "the login to Kafka has no new token");
+                    log_failure!(warn, error = text, "the login to Kafka has no new token");
                 }
                 self.failure = Some(DeliveryError { text, ..error });
             }

@@ -26,7 +26,7 @@ pub fn flush<C: ProducerContext>(producer: &impl Producer<C>, timeout: Duration)
             // A flush only waits, so it can always be repeated.
             kind: TransactionErrorKind::Unfinished,
             code,
-            reason: code.to_string(),
+            reason: code.to_string().into(),
         }),
     }
 }
@@ -66,7 +66,7 @@ pub fn commit_transaction<C: ProducerContext>(
     Err(TransactionError {
         kind: TransactionErrorKind::from_code_and_flags(code, is_fatal, is_retriable, requires_abort),
         code,
-        reason,
+        reason: reason.into(),
     })
 }
 

@@ -11,6 +11,7 @@ use rdkafka::client::ClientContext;
 use rdkafka::consumer::{BaseConsumer, Consumer, ConsumerContext};
 use rdkafka::producer::{BaseProducer, Producer, ProducerContext, ThreadedProducer};
 use rdkafka::types::RDKafkaRespErr;
+use tailpost_core::report::Diagnosis;
 
 use super::calls::offer_brokers;
 
@@ -49,7 +50,7 @@ impl NativeClient {
 
     /// # Safety
     /// The client must be alive.
-    unsafe fn set_token_or_failure(self, token: Result<&KafkaToken, &str>) {
+    unsafe fn set_token_or_failure(self, token: Result<&KafkaToken, &Diagnosis>) {
         // SAFETY: the caller guarantees that the client is alive.
         unsafe {
             match token {
@@ -90,8 +91,8 @@ impl NativeClient {
     ///
     /// # Safety
     /// The client must be alive.
-    unsafe fn set_token_failure(self, why: &str) {
-        let why = to_c_string(why);
+    unsafe fn set_token_failure(self, why: &Diagnosis) {
+        let why = to_c_string(why.cause());
         // SAFETY: the text ends with a zero and outlives the call, which copies it.
         unsafe { bindings::rd_kafka_oauthbearer_set_token_failure(self.0, why.as_ptr()) };
     }
@@ -166,7 +167,7 @@ impl LivingClients {
     }
 
     /// Gives each client a token, or the reason why there is none.
-    pub(crate) fn set_token_or_failure(&self, token: Result<&KafkaToken, &str>) {
+    pub(crate) fn set_token_or_failure(&self, token: Result<&KafkaToken, &Diagnosis>) {
         for client in self.lock().iter() {
             // SAFETY: a client leaves the list before it is destroyed, and that needs the lock which this loop holds.
             unsafe { client.set_token_or_failure(token) }
@@ -190,7 +191,7 @@ impl<T> RegisteredClient<T> {
         &self.client
     }
 
-    pub(crate) fn set_token_or_failure(&self, token: Result<&KafkaToken, &str>) {
+    pub(crate) fn set_token_or_failure(&self, token: Result<&KafkaToken, &Diagnosis>) {
         // SAFETY: this value owns the client.
         unsafe { self.native.set_token_or_failure(token) }
     }

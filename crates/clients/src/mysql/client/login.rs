@@ -320,6 +320,9 @@ fn is_non_tls_response(error: &io::Error) -> bool {
 
 #[cfg(test)]
 mod tests {
+
+    use tailpost_core::report::Failure;
+
     use super::*;
 
     #[test]
@@ -333,7 +336,7 @@ mod tests {
                 local,
             };
             let begun = login.start_auth_plugin(&AuthPlugin::MysqlClearPassword);
-            begun.map(drop).map_err(|error| error.to_string())
+            begun.map(drop).map_err(|error| error.diagnosis().line())
         };
         assert_eq!([sent(true, false), sent(false, true)], [Ok(()), Ok(())]);
         assert!(sent(false, false).unwrap_err().contains("set ssl-mode=verify-ca"));

@@ -43,8 +43,6 @@ impl TableLayout {
     ];
     /// Only a message that its library has scheduled for later has this field.
     pub const SCHEDULED: &str = "scheduled";
-    /// The start of the error for a row that cannot be unpacked. Dead letters have this text, so it must not change.
-    pub const MISFIT: &str = "the row does not fit `layout: ";
 
     pub fn name(self) -> &'static str {
         let named = Self::NAMED.iter().find(|(_, layout)| *layout == self);

@@ -2,6 +2,7 @@
 
 use secrecy::{ExposeSecret, SecretString};
 use tailpost_core::client_cache::ClientCache;
+use tailpost_core::report::diagnosis;
 
 use super::client_conf::{KeyHash, PARTITIONER, WithDirectProducer, client_conf_parser, select_for_direct_producer};
 use super::encoding::{EncodableParts, SinkEncoding, encoding_section};
@@ -193,9 +194,13 @@ fn warn_of_deltaforge_partitioner(reader: &mut ConfigReader<'_>, whole: &ConfigF
     if reader.is_deltaforge_file() && !given.any(|(name, _)| name == PARTITIONER) {
         reader.add_warning(
             whole,
-            "unlike DeltaForge, tailpost hashes keys with murmur2, so a switch moves most keys to other partitions. \
-             Remedy: before the first start, add `client_conf: {partitioner: consistent_random}`. If tailpost has \
-             already replaced DeltaForge, write `murmur2_random` instead",
+            diagnosis!(
+                "unlike DeltaForge, tailpost hashes keys with murmur2, so a switch moves most keys to other partitions"
+            )
+            .with_remedy(
+                "before the first start, add `client_conf: {partitioner: consistent_random}`. If tailpost has already \
+                 replaced DeltaForge, write `murmur2_random` instead",
+            ),
         );
     }
 }

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use tailpost_core::position::UnprefixedIdOutbox;
+use tailpost_core::report::{Diagnosis, diagnosis};
 use tailpost_core::scope::Scope;
 
 use crate::outbox_fields::OutboxFields;
@@ -224,17 +225,20 @@ impl SourceConfig {
     }
 
     /// Describes the mistake if the file has only one of an outbox and an outbox processor.
-    pub fn describe_outbox_processor_mismatch(&self, processors: &[ProcessorConfig]) -> Option<&'static str> {
+    pub fn describe_outbox_processor_mismatch(&self, processors: &[ProcessorConfig]) -> Option<Diagnosis> {
         let has_processor = processors.iter().any(|processor| processor.as_outbox().is_some());
         match (self.selects_outboxes(), has_processor) {
             (true, false) => Some(
                 "the source selects outbox events, but there is no processor of type `outbox`: all these events will \
-                 be unroutable",
+                 be unroutable"
+                    .into(),
             ),
             (false, true) => Some(
-                "the source selects no outbox, so the processor of type `outbox` gets no event, and rows are published \
-                 as changes of ordinary tables. Remedy: move the outbox from `tables` to `outbox: {tables: [...]}`, \
-                 or remove the processor",
+                diagnosis!(
+                    "the source selects no outbox, so the processor of type `outbox` gets no event, and rows are \
+                     published as changes of ordinary tables"
+                )
+                .with_remedy("move the outbox from `tables` to `outbox: {tables: [...]}`, or remove the processor"),
             ),
             (true, true) | (false, false) => None,
         }

@@ -1,6 +1,8 @@
 mod deployed;
 mod file;
 
+use tailpost_core::report::Diagnosis;
+
 use super::*;
 use crate::report::{Pending, States};
 
@@ -21,7 +23,10 @@ fn found(pipeline: PipelineReport, now: u64) -> Vec<(AlertKind, String)> {
         ..Report::default()
     };
     let alerts = find_alerts(&report, &AlertThresholds::default());
-    alerts.into_iter().map(|alert| (alert.alert, alert.text)).collect()
+    alerts
+        .into_iter()
+        .map(|alert| (alert.alert, alert.text.line()))
+        .collect()
 }
 
 fn kinds(pipeline: PipelineReport, now: u64) -> Vec<AlertKind> {
@@ -116,7 +121,7 @@ fn an_alert_fires_at_its_threshold_and_not_below() {
 fn a_failed_pipeline_alerts_at_once_and_a_waiting_pipeline_after_10_minutes() {
     let failed = PipelineReport {
         source: State::Failed {
-            reason: "slot lost".to_owned(),
+            reason: "slot lost".into(),
         },
         ready: false,
         ..streaming()
@@ -124,10 +129,10 @@ fn a_failed_pipeline_alerts_at_once_and_a_waiting_pipeline_after_10_minutes() {
     assert_eq!(found(failed, 1000), [(AlertKind::Failed, "slot lost".to_owned())]);
     let waiting = PipelineReport {
         source: State::Waiting {
-            reason: "refused".to_owned(),
+            reason: "refused".into(),
         },
         ready: false,
-        not_ready_because: Some("waiting: refused".to_owned()),
+        not_ready_because: Some("waiting: refused".into()),
         ..streaming()
     };
     assert_eq!(found(waiting.clone(), 1599), []);
@@ -141,7 +146,7 @@ fn a_failed_pipeline_alerts_at_once_and_a_waiting_pipeline_after_10_minutes() {
     // Another instance does the work, or an operator paused the pipeline on purpose.
     for source in [
         State::StandBy {
-            reason: "in use".to_owned(),
+            reason: "in use".into(),
         },
         State::Paused,
         State::Draining,
@@ -157,7 +162,7 @@ fn skipping_a_no_longer_selected_event_alerts_but_skipping_an_unrelated_prefix_d
     let skipping = |reason: SkipReason, left_out: Option<&str>| {
         let mut pipeline = streaming();
         pipeline.events.skipped.insert(reason.label().to_owned(), 1);
-        pipeline.left_out = left_out.map(str::to_owned);
+        pipeline.left_out = left_out.map(Diagnosis::from);
         found(pipeline, 1000)
     };
     assert_eq!(skipping(SkipReason::ForeignPrefix, Some("of this")), []);

@@ -1,17 +1,18 @@
 //! Turns a dead letter that never became a record back into its event, for another way through the processors.
 
-use std::sync::Arc;
+mod old_wording;
 
-use tailpost_config::{Pipeline, ProcessorConfig, SourceConfig, TableLayout};
+use super::context::{EventContext, IncompleteReason, RefusalKind};
+use super::event_position::PositionDetails;
+use super::masks::{self, AppliedMasks};
+use super::rows::RowChangeMetadata;
+use std::sync::Arc;
+use tailpost_config::{Pipeline, ProcessorConfig, SourceConfig};
 use tailpost_core::dead_letter::StoredEvent;
 use tailpost_core::dead_letter::dead_letter_headers::{CONTEXT, PREFIX, TABLE};
 use tailpost_core::event::{Change, ChangeEvent, LogMessage, ReplicationOrigin, SelectedAs};
 use tailpost_core::position::Lsn;
-
-use super::context::{EventContext, IncompleteReason};
-use super::event_position::PositionDetails;
-use super::masks::{self, AppliedMasks};
-use super::rows::RowChangeMetadata;
+use tailpost_core::report::Failure;
 
 /// An event, and the processors that it still has to go through.
 #[derive(Debug)]
@@ -21,7 +22,7 @@ pub struct RestoredEvent {
 }
 
 /// Why a dead letter cannot go through the processors again.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error, Failure)]
 pub enum RestoreError {
     #[error(transparent)]
     Damaged(IncompleteReason),
@@ -36,8 +37,9 @@ pub enum RestoreError {
     OldMaskFailure,
     #[error(
         "an earlier version of tailpost stored this dead letter, and did not record whether the mask rule `{rule}` \
-         was applied. Remedy: inspect it with `tailpost dlq show`, then pass `--masked yes` or `--masked no`"
+         was applied"
     )]
+    #[remedy("inspect it with `tailpost dlq show`, then pass `--masked yes` or `--masked no`")]
     UnknownMasking { rule: String },
 }
 
@@ -65,7 +67,19 @@ pub fn restore_for_replay(
 
 /// Whether the dead letter has a library's own row, which the source has read whole and could not unpack.
 pub fn is_malformed_outbox_library_row(stored: &StoredEvent<'_>) -> bool {
-    stored.error.contains(TableLayout::MISFIT) && !stored.error.contains("cannot be read")
+    refusal_kind(stored) == RefusalKind::LayoutMismatch
+}
+
+/// Whether a mask had changed the event of a dead letter before it was refused.
+pub fn was_refused_after_masking(stored: &StoredEvent<'_>) -> bool {
+    refusal_kind(stored) == RefusalKind::AfterMask
+}
+
+fn refusal_kind(stored: &StoredEvent<'_>) -> RefusalKind {
+    let context = header_text(stored, CONTEXT).and_then(|context| serde_json::from_str::<EventContext>(context).ok());
+    context
+        .and_then(|context| context.refusal)
+        .unwrap_or_else(|| old_wording::refusal_kind(stored.error))
 }
 
 /// The event, and the mask rules that it has been through.
@@ -113,10 +127,10 @@ fn rebuild_event(
 /// The context of a dead letter of an earlier version. Only its error text tells an outbox from an ordinary table, and a mask's
 /// failure from another; these texts are stored, so they no longer change.
 fn guess_context_for_old_format(stored: &StoredEvent<'_>, source: &SourceConfig) -> Result<EventContext, RestoreError> {
-    if !stored.error.starts_with("outbox ") {
+    if !old_wording::is_outbox_event(stored.error) {
         return Err(RestoreError::OldChange);
     }
-    if stored.error.contains("` cannot be masked: ") {
+    if old_wording::has_failed_mask(stored.error) {
         return Err(RestoreError::OldMaskFailure);
     }
     let row = header_text(stored, TABLE).map(|name| {
@@ -124,6 +138,7 @@ fn guess_context_for_old_format(stored: &StoredEvent<'_>, source: &SourceConfig)
         RowChangeMetadata::guess_from_json(source.database_for_schema(schema)?, schema, table, stored.value)
     });
     Ok(EventContext {
+        refusal: None,
         commit_time_us: stored.timestamp_ms.saturating_mul(1000),
         place: PositionDetails::default(),
         origin: None,

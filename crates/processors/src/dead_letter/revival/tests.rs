@@ -6,6 +6,7 @@ use proptest::prelude::*;
 use tailpost_config as config;
 use tailpost_core::event::Operation;
 use tailpost_core::record::Record;
+use tailpost_core::report::Failure;
 use tailpost_core::row::{CellValue, ColumnKind};
 use tailpost_stores::dead_letters::StoredDeadLetter;
 
@@ -98,7 +99,7 @@ fn an_event_with_a_mask_path_mismatch_fails_again_on_replay() {
     let error = ProcessorChain::new(&Pipeline { processors, ..pipeline })
         .process(event)
         .unwrap_err();
-    assert_eq!(error.to_string(), letter.error);
+    assert_eq!(error.diagnosis().line(), letter.error);
 }
 
 #[test]

@@ -4,6 +4,7 @@ use bytes::Bytes;
 use secrecy::SecretString;
 use tailpost_config::pipeline::MaskRule;
 use tailpost_core::event::{ChangeOrigin, Operation, OversizedChange, SelectedAs};
+use tailpost_core::report::Failure;
 
 use super::*;
 use crate::ProcessorChain;
@@ -387,7 +388,7 @@ fn a_value_that_its_rule_cannot_be_applied_to_rejects_its_event() {
         ),
     ] {
         let rejecting = mask(vec![rule(path, action)]);
-        let error = refused(&rejecting, message(text)).to_string();
+        let error = refused(&rejecting, message(text)).diagnosis().line();
         assert!(
             error.contains(expected) && error.contains("`on_mismatch: ignore`"),
             "{text}: {error}"
@@ -404,7 +405,8 @@ fn a_value_that_its_rule_cannot_be_applied_to_rejects_its_event() {
     );
     assert!(
         error
-            .to_string()
+            .diagnosis()
+            .line()
             .contains("it is not a finite number; expected a number"),
         "{error}"
     );
@@ -420,12 +422,15 @@ fn masking_a_path_in_invalid_json_rejects_the_event_even_if_mismatches_are_ignor
         for content in [&b"secret"[..], b"{\"payload\":{\"email\":\"secret\"}", b"\xff"] {
             let error = refused(&config, message(content));
             assert!(
-                error.to_string().ends_with("`payload.email` cannot be masked: the message is not JSON; expected JSON, or no mask rule for a path inside it"),
+                error.diagnosis().line().ends_with(
+                    "`payload.email` cannot be masked: the message is not JSON; expected JSON, or no mask rule for a \
+                     path inside it"
+                ),
                 "{error}"
             );
         }
         let error = refused(&config, outbox_row(&[("payload", ColumnKind::Text, text("secret"))]));
-        assert!(error.to_string().contains("the column is not JSON"), "{error}");
+        assert!(error.diagnosis().line().contains("the column is not JSON"), "{error}");
         let whole = pipeline::MaskConfig {
             rules: vec![rule("payload", MaskAction::Remove)],
             ..config
@@ -451,7 +456,10 @@ fn a_rejected_event_is_still_masked_by_every_applicable_rule() {
         content(&error.change),
         r#"{"payload":{"total":null, "customer":"kept","b":1}}"#
     );
-    assert!(error.to_string().contains("`payload.total`"), "the first: {error}");
+    assert!(
+        error.diagnosis().line().contains("`payload.total`"),
+        "the first: {error}"
+    );
 
     let cells = [
         ("payload", ColumnKind::Json, cell(r#"{"email":"secret", "total":1.25}"#)),

@@ -5,6 +5,7 @@ use tailpost_clients::schema_registry::{RegistryAnswer, RegistryAnswerCache, Sch
 use tailpost_config::pipeline::{OnMissingSchema, SchemaRegistry, SchemaStorage};
 use tailpost_config::syntax::template::Template;
 use tailpost_config::{SchemaFormat, pipeline};
+use tailpost_core::report::Failure;
 use tokio::time::Instant;
 
 use super::*;
@@ -81,7 +82,7 @@ fn process(
                 return match end {
                     Ok(StepOutcome::Pass(_)) => Ok(()),
                     Ok(other) => panic!("{other:?}"),
-                    Err(error) => Err(error.problem.to_string()),
+                    Err(error) => Err(error.problem.diagnosis().line()),
                 };
             }
         }

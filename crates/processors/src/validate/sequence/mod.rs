@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use tailpost_config::pipeline;
 use tailpost_config::pipeline::BrokenRuleAction;
 use tailpost_core::position::EventPosition;
+use tailpost_core::report::{Diagnosis, Failure};
 use tailpost_core::sequence_fault::SequenceFault;
 use tailpost_stores::sequences::{OutOfSequence, SequenceFaultAction, SequenceNumbers, SharedSequenceNumbers};
 
@@ -32,7 +33,7 @@ pub(crate) struct SequenceRule {
 pub struct SequenceFaults {
     pub counts: BTreeMap<SequenceFault, u64>,
     /// The message and the event's position for the last fault that must be logged as a warning.
-    pub warned: Option<(String, String)>,
+    pub warned: Option<(Diagnosis, String)>,
 }
 
 impl SequenceRule {
@@ -109,7 +110,7 @@ impl SequenceRule {
         match action {
             BrokenRuleAction::Ignore => Ok(()),
             BrokenRuleAction::Warn => {
-                self.seen.warned = Some((problem.to_string(), at.to_string()));
+                self.seen.warned = Some((problem.diagnosis(), at.to_string()));
                 Ok(())
             }
             BrokenRuleAction::DeadLetter | BrokenRuleAction::Halt => Err(problem),

@@ -1,4 +1,5 @@
 use tailpost_config::pipeline::SequenceConfig;
+use tailpost_core::report::Failure;
 
 use super::*;
 use crate::tests::sample::message;
@@ -35,7 +36,7 @@ fn refusal(validate: &mut ValidateProcessor, event: &str) -> Option<String> {
         Ok(other) => panic!("{other:?}"),
         Err(error) => {
             assert_eq!(error.dead_letter_reason().label(), "schema_validation_failed");
-            Some(error.problem.to_string())
+            Some(error.problem.diagnosis().line())
         }
     }
 }

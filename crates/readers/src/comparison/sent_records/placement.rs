@@ -5,6 +5,7 @@ use std::collections::HashSet;
 use tailpost_clients::kafka::native::calls::partition_for_key;
 use tailpost_config::pipeline::KeyHash;
 use tailpost_core::record::Record;
+use tailpost_core::report::{Diagnosis, diagnosis};
 
 use crate::read_back::TopicSample;
 
@@ -48,7 +49,7 @@ impl KeyPlacement {
     }
 
     /// Says how many keys this hash would move, with the remedy; `None` if it fits.
-    pub fn describe_moved_keys(&self, hash: KeyHash) -> Option<String> {
+    pub fn describe_moved_keys(&self, hash: KeyHash) -> Option<Diagnosis> {
         let (_, moved) = KeyHash::NAMED
             .into_iter()
             .zip(self.moved)
@@ -59,10 +60,13 @@ impl KeyPlacement {
             [] => "no `partitioner` gives the present partitions, so let the consumers catch up before tailpost starts"
                 .to_owned(),
         };
-        Some(format!(
-            "this file puts {moved} of {} present keys into other partitions, so their new records can overtake the old ones. \
-             Remedy: {remedy}",
-            self.keys
-        ))
+        Some(
+            diagnosis!(
+                "this file puts {moved} of {} present keys into other partitions, so their new records can overtake \
+                 the old ones",
+                self.keys
+            )
+            .with_remedy(remedy),
+        )
     }
 }

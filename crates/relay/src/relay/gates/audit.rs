@@ -10,6 +10,7 @@ use tailpost_core::position::{EventPosition, Position};
 use tailpost_core::progress::{RecordOutcome, WatermarkProgress};
 use tailpost_core::record::outgoing::OutgoingRecord;
 use tailpost_core::record::{EventMetadata, Record};
+use tailpost_core::report::Failure;
 use tailpost_core::status::trace::span::{ParentSpan, SpanContext};
 use tailpost_stores::audit::{AuditEntry, AuditOutcome, AuditSender};
 
@@ -125,7 +126,7 @@ impl AuditGate {
         let outcome = AuditOutcome::Skipped(skipped.reason);
         let entry = AuditEntry {
             attempts: skipped.attempts,
-            last_error: Some(skipped.error.to_string()),
+            last_error: Some(skipped.error.diagnosis().line()),
             context: skipped.record.and_then(|record| self.span_context(record)),
             ..self.build_entry(skipped.at, skipped.metadata, skipped.commit_time_us, outcome)
         };
@@ -179,7 +180,7 @@ impl AuditGate {
         if let (Some(outcome), Some(entry)) = (audit_outcome(refused.outcome), self.draft_entry_mut(refused.seq)) {
             entry.outcome = outcome;
             entry.attempts = refused.attempts;
-            entry.last_error = Some(refused.error.to_string());
+            entry.last_error = Some(refused.error.diagnosis().line());
         }
     }
 
@@ -191,7 +192,7 @@ impl AuditGate {
                 continue;
             };
             entry.attempts = attempts + 1;
-            entry.last_error = Some(error);
+            entry.last_error = Some(error.line());
             failed.push(AuditEntry {
                 outcome: AuditOutcome::Failed,
                 attempts,
@@ -297,7 +298,7 @@ fn to_failed_attempt_report(failure: &DeliveryFailure) -> Option<FailedAttemptRe
     failure.seq.map(|seq| FailedAttemptReport {
         seq,
         attempts: 1,
-        error: failure.error.to_string(),
+        error: failure.error.diagnosis(),
     })
 }
 

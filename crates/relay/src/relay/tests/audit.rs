@@ -134,7 +134,7 @@ async fn the_position_does_not_advance_while_the_audit_log_cannot_be_written() {
         status
             .snapshot()
             .ready
-            .is_err_and(|why| why.contains("audit log not writable: cannot write"))
+            .is_err_and(|why| why.line().contains("audit log not writable: cannot write"))
     })
     .await;
     let snapshot = status.snapshot();

@@ -1,6 +1,7 @@
 //! Dead letters replace their events, and can be refused too.
 
 use tailpost_core::acks::RefusalReport;
+use tailpost_core::report::Failure;
 
 use super::*;
 
@@ -122,7 +123,7 @@ async fn sessions(
 
 fn halted(end: RelayEnd) -> String {
     match end {
-        RelayEnd::Halted(error) => error.to_string(),
+        RelayEnd::Halted(error) => error.diagnosis().line(),
         end => panic!("it does not halt: {end:?}"),
     }
 }

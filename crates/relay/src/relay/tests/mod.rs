@@ -5,6 +5,7 @@ use std::path::Path;
 use std::sync::Mutex;
 
 use bytes::Bytes;
+use tailpost_core::report::Failure;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
@@ -434,7 +435,7 @@ async fn the_halt_policy_publishes_earlier_events_and_stops_before_the_invalid_e
     let RelayEnd::Halted(error) = relay.await.unwrap().end else {
         panic!("it halts")
     };
-    assert!(error.to_string().contains("errors.invalid: halt"), "{error}");
+    assert!(error.diagnosis().line().contains("errors.invalid: halt"), "{error}");
     let Some(Position::Postgres(position)) = acked.borrow().clone() else {
         panic!("a position")
     };

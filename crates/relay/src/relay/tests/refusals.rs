@@ -57,10 +57,7 @@ async fn to_find_one_refused_record_among_many_the_relay_resends_them_in_smaller
 async fn a_refusal_reported_after_a_fatal_sink_error_still_starts_a_search_for_the_record() {
     let script = Script {
         not_ready: vec!["3".to_owned()],
-        ready: [Err(SinkError::Kafka(KafkaSinkError::Fatal {
-            reason: "fatal".to_owned(),
-        }))]
-        .into(),
+        ready: [Err(SinkError::Kafka(KafkaSinkError::Fatal { reason: "fatal".into() }))].into(),
         ..Script::default()
     };
     let bench = start("", 0, script);

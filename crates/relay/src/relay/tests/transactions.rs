@@ -1,5 +1,7 @@
 //! A transactional sink: when the relay commits, at which position, and how it handles the outcome.
 
+use tailpost_core::report::Failure;
+
 use super::*;
 
 fn committing() -> Script {
@@ -180,7 +182,7 @@ async fn a_record_that_needs_a_commit_first_is_sent_after_earlier_batches_are_co
 async fn a_sink_fenced_by_another_producer_stops_the_relay_with_a_fenced_error() {
     let fenced = || KafkaSinkError::Fenced {
         transactional_id: "t".to_owned(),
-        reason: "newer".to_owned(),
+        reason: "newer".into(),
     };
     // Either the commit or a record's own report can be the first to say that the sink is fenced.
     let mut script = committing();
@@ -220,7 +222,7 @@ async fn each_event_is_committed_alone_during_a_search_for_a_refused_record() {
     let RelayEnd::Halted(halt) = bench.relay.await.unwrap().end else {
         panic!("the policy is halt")
     };
-    assert!(halt.to_string().contains("errors.rejected: halt"), "{halt}");
+    assert!(halt.diagnosis().line().contains("errors.rejected: halt"), "{halt}");
 }
 
 #[tokio::test(start_paused = true)]
@@ -266,7 +268,7 @@ async fn a_search_for_a_refused_record_begins_at_the_last_commit_even_with_sever
 async fn a_failed_commit_returns_its_position_and_counts_without_counting_events_as_published() {
     let mut script = committing();
     script.ready.push_back(Err(SinkError::Kafka(KafkaSinkError::Fatal {
-        reason: "unknown".to_owned(),
+        reason: "unknown".into(),
     })));
     let bench = start("invalid: skip", 0, script);
     bench.give(batch(1..=3, Some(2))).await;

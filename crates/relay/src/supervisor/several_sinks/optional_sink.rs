@@ -1,26 +1,23 @@
 //! Runs and restarts a sink that the source does not wait for: an optional sink or a member of a quorum.
 
-use std::mem;
-use std::sync::Arc;
-
-use tailpost_clients::backoff::Backoff;
-use tailpost_core::batch::LogBatch;
-use tailpost_core::position::Position;
-use tailpost_core::report::diagnosis::Diagnosis;
-use tailpost_core::report::error_text::error_chain;
-use tailpost_core::status::RequiredAccess;
-use tailpost_sink::SinkError;
-use tailpost_stores::audit::AuditHandle;
-use tokio::sync::{mpsc, watch};
-use tokio::time::sleep;
-use tokio_util::sync::CancellationToken;
-
 use super::fan_out::{ProgressCombiner, SinkChannels};
 use super::sink_progress::SinkIndex;
 use crate::relay::window::{InFlightWindow, WindowLimits};
 use crate::relay::{HaltError, RefusalSearchState, Relay, RelayEnd, RelayOutcome};
 use crate::supervisor::parts::PartsFactory;
 use crate::supervisor::pipeline_sink::PipelineSink;
+use std::mem;
+use std::sync::Arc;
+use tailpost_clients::backoff::Backoff;
+use tailpost_core::batch::LogBatch;
+use tailpost_core::position::Position;
+use tailpost_core::report::{Failure, log_failure};
+use tailpost_core::status::RequiredAccess;
+use tailpost_sink::SinkError;
+use tailpost_stores::audit::AuditHandle;
+use tokio::sync::{mpsc, watch};
+use tokio::time::sleep;
+use tokio_util::sync::CancellationToken;
 
 pub(in crate::supervisor) struct OptionalSink<P> {
     pub(in crate::supervisor) sink_index: SinkIndex,
@@ -75,8 +72,14 @@ impl<P: PartsFactory> OptionalSink<P> {
                 backoff.reset();
             }
             let wait = backoff.next_delay();
-            let reason = error.to_string();
-            tracing::warn!(error = %reason, lost, again_in = ?wait, "the sink failed and will be restarted; the pipeline does not wait for it");
+            let reason = error.diagnosis();
+            log_failure!(
+                warn,
+                error = reason,
+                lost,
+                again_in = ?wait,
+                "the sink failed and will be restarted; the pipeline does not wait for it"
+            );
             status.set_sink_down_reason(Some(reason));
             tokio::select! {
                 () = stop.cancelled() => break None,
@@ -99,14 +102,22 @@ impl<P: PartsFactory> OptionalSink<P> {
                      reload, and then run `tailpost replay PIPELINE --sink {} --since TIME` before a clean-up deletes the rows",
                     status.sink
                 );
-                let reason = Diagnosis::from_message(error)
-                    .with_added_remedy(Some(remedy))
-                    .to_string();
+                let reason = error.diagnosis().with_remedy(remedy);
                 if self.in_quorum {
                     // Whether the pipeline continues depends on the other sinks of the quorum.
-                    tracing::warn!(error = %reason, lost, "the sink failed permanently; the other sinks must now reach the quorum without it");
+                    log_failure!(
+                        warn,
+                        error = reason,
+                        lost,
+                        "the sink failed permanently; the other sinks must now reach the quorum without it"
+                    );
                 } else {
-                    tracing::error!(error = %reason, lost, "the sink failed permanently; the pipeline continues without it");
+                    log_failure!(
+                        error,
+                        error = reason,
+                        lost,
+                        "the sink failed permanently; the pipeline continues without it"
+                    );
                 }
                 status.set_registry_problem(None);
                 status.record_sink_failure(reason);
@@ -182,22 +193,13 @@ impl<P: PartsFactory> OptionalSink<P> {
 }
 
 /// Why an optional sink or a quorum member ended.
-#[derive(Debug, thiserror::Error)]
+#[derive(Debug, thiserror::Error, Failure)]
 pub(in crate::supervisor) enum OptionalSinkError {
-    #[error("{}", error_chain(.0))]
+    #[error(transparent)]
     Sink(#[from] SinkError),
-    #[error("{}", error_chain(.0))]
+    #[error(transparent)]
     Halted(HaltError),
     /// The process was suspended and another instance may have taken over the source, so the session must end.
     #[error("the process was suspended for {seconds} s")]
     Suspended { seconds: u64 },
-}
-
-impl OptionalSinkError {
-    fn is_transient(&self) -> bool {
-        match self {
-            Self::Sink(error) => error.is_transient(),
-            Self::Halted(_) | Self::Suspended { .. } => false,
-        }
-    }
 }

@@ -16,6 +16,7 @@ use tailpost_clients::kafka::metadata::{BrokerQuestion, REQUEST_TIMEOUT, repeat_
 use tailpost_clients::kafka::native::queue::{NativeQueue, SignalPipe, SignallingQueue};
 use tailpost_clients::kafka::native::topic_handle::TopicHandle;
 use tailpost_clients::kafka::native::tuning::ThrottleListener;
+use tailpost_core::report::Failure;
 use tailpost_sink::KafkaSinkError;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
@@ -50,16 +51,17 @@ pub(super) struct ExtraProducer {
     _threads: OwnedSemaphorePermit,
 }
 
-#[derive(Debug, thiserror::Error)]
+#[derive(Debug, thiserror::Error, Failure)]
 pub(super) enum ExtraProducerError {
     #[error(transparent)]
     Creation(#[from] KafkaSinkError),
     #[error("a further connection to the brokers gets no answer: {0}")]
     NoAnswer(RDKafkaErrorCode),
     #[error(
-        "the further producers of this process have all {MAX_THREADS} threads that they may have, so this sink's events wait \
-         longer. Remedy: move some busy pipelines to another process"
+        "the further producers of this process have all {MAX_THREADS} threads that they may have, so this sink's \
+         events wait longer"
     )]
+    #[remedy("move some busy pipelines to another process")]
     NoThreads,
 }
 

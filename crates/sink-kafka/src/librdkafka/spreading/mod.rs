@@ -23,6 +23,7 @@ use demand::ProducerDemand;
 pub(super) use extra_producer::ExtraProducerParts;
 use extra_producer::{ExtraProducer, ExtraProducerError};
 use tailpost_clients::kafka::native::topic_handle::TopicHandle;
+use tailpost_core::report::{diagnosis, log_failure};
 use tokio::sync::{Semaphore, oneshot};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
@@ -192,7 +193,14 @@ impl ExtraProducers {
         if self.failed_at.replace(Instant::now()).is_none() {
             let status = &self.parts.settings.status;
             let (pipeline, sink, producers) = (&status.name, &status.sink, self.in_use);
-            tracing::info!(pipeline, sink, producers, %error, "the sink goes on without a further Kafka producer");
+            log_failure!(
+                info,
+                error = error,
+                pipeline,
+                sink,
+                producers,
+                "the sink goes on without a further Kafka producer"
+            );
         }
     }
 
@@ -234,7 +242,7 @@ impl ExtraProducers {
             0
         };
         if self.unexplained_looks == MAX_SILENT_LOOKS {
-            main.request_sink_restart(format!(
+            main.request_sink_restart(diagnosis!(
                 "one of the connections to Kafka at {} has had no answer for {MAX_SILENT_LOOKS} s; the records in \
                  flight are sent again",
                 main.bootstrap.brokers()

@@ -13,6 +13,7 @@ use tailpost_binlog::rows::{
     count_rows,
 };
 use tailpost_core::event::{Operation, SelectedAs};
+use tailpost_core::report::{diagnosis, log_failure};
 use tailpost_core::row::NameCase;
 use tailpost_core::skip::SkipReason;
 use tailpost_source::select::ChangeSelector;
@@ -215,10 +216,14 @@ impl BinlogTables {
     #[cold]
     fn warn_of_unlisted_table(&mut self, table: &Arc<str>) {
         if self.unlisted.len() < MAX_UNLISTED && self.unlisted.insert(Arc::clone(table)) {
-            tracing::warn!(
-                %table,
-                "rows are skipped although `outbox.tables` matches their table, because deltaforge/v1 reads only what \
-                 `tables` lists. Remedy: if they are events of this pipeline, add the table to `tables`"
+            log_failure!(
+                warn,
+                diagnosis!(
+                    "rows are skipped although `outbox.tables` matches their table, because deltaforge/v1 reads only \
+                     what `tables` lists"
+                )
+                .with_remedy("if they are events of this pipeline, add the table to `tables`"),
+                %table
             );
         }
     }

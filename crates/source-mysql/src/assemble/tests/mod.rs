@@ -6,6 +6,7 @@ use log::{COMMIT_US, Item, Log, NAMINGS, Naming, Plain, Rows as LogRows, Table a
 use proptest::prelude::*;
 use tailpost_config::{NamePattern, OnUpdate};
 use tailpost_core::event::{Change, Operation, SelectedAs};
+use tailpost_core::report::Failure;
 use tailpost_core::row::{CellValue, NameCase};
 use tailpost_core::skip::SkipReason;
 
@@ -372,7 +373,7 @@ fn an_insert_logged_as_a_statement_halts_unless_the_gap_is_accepted() {
             .send(&from)
             .into_iter()
             .find_map(|event| apply(&mut assembler, event).err());
-        let text = failed.unwrap().to_string();
+        let text = failed.unwrap().diagnosis().line();
         for part in [
             "`INSERT` on table `s.outbox`",
             "binlog.999999:",
@@ -481,7 +482,8 @@ fn rolled_back_rows_are_skipped_and_counted_or_halt_if_already_published() {
         let error = sent
             .find_map(|event| apply(&mut assembler, event).err())
             .unwrap()
-            .to_string();
+            .diagnosis()
+            .line();
         for part in [
             "3 of its events are published already",
             &log.groups[0].id.to_string(),
@@ -526,7 +528,7 @@ fn a_reread_halts_if_the_binlog_lacks_the_saved_gtid() {
         .send(&from)
         .into_iter()
         .find_map(|event| apply(&mut assembler, event).err());
-    let text = failed.unwrap().to_string();
+    let text = failed.unwrap().diagnosis().line();
     assert!(text.contains("does not have (0-9-4)"), "{text}");
 }
 
@@ -656,7 +658,7 @@ fn an_oversized_xa_transaction_halts_or_is_skipped_whole_if_the_gap_is_accepted(
                 .collect();
             applied.map(|_| one_batch(&mut assembler))
         };
-        let error = read(None).unwrap_err().to_string();
+        let error = read(None).unwrap_err().diagnosis().line();
         assert!(error.contains("hold more than 1000 bytes"), "{error}");
         let batch = read(Some(log.groups[2].end.clone())).unwrap();
         assert_eq!(numbers(std::slice::from_ref(&batch)), [10], "{naming:?}");
@@ -690,7 +692,7 @@ fn a_partial_row_data_event_halts_until_the_gap_is_accepted() {
             .try_for_each(|event| apply(&mut assembler, event));
         applied.map(|()| one_batch(&mut assembler))
     };
-    let error = read(None).unwrap_err().to_string();
+    let error = read(None).unwrap_err().diagnosis().line();
     assert!(error.contains("binlog_row_event_fragment_threshold"), "{error}");
     let batch = read(Some(log.groups[0].end.clone())).unwrap();
     assert_eq!(numbers(std::slice::from_ref(&batch)), [2]);

@@ -5,6 +5,7 @@ use tailpost_clients::hosting::DatabaseHosting;
 use tailpost_clients::mysql::MysqlClientError;
 use tailpost_clients::mysql::client::MysqlClient;
 use tailpost_config::NamePattern;
+use tailpost_core::report::{Diagnosis, Failure, diagnosis};
 use tailpost_core::row::NameCase;
 use tailpost_source::select::ChangeSelector;
 use tailpost_source::table_coverage::TableCoverageResult;
@@ -66,16 +67,17 @@ impl ReplicationFilters {
     }
 
     /// Returns a message that names the filter which keeps this table out of the binlog, or `None` if no filter does.
-    pub(super) fn describe_filter_excluding_table(&self, schema: &str, name: &str) -> Option<String> {
+    pub(super) fn describe_filter_excluding_table(&self, schema: &str, name: &str) -> Option<Diagnosis> {
         if let Some(setting) = self
             .binlog
             .as_ref()
             .and_then(|binlog| self.setting_excluding_schema(binlog, "binlog", schema))
         {
-            return Some(format!(
-                "the server's filter {setting} excludes `{schema}.{name}` from the binlog. Remedy: {}",
-                managed::remedy_for_change_needing_restart(self.hosting, "change that filter")
-            ));
+            return Some(
+                diagnosis!("the server's filter {setting} excludes `{schema}.{name}` from the binlog").with_remedy(
+                    managed::remedy_for_change_needing_restart(self.hosting, "change that filter"),
+                ),
+            );
         }
         // A replication filter is a fault only if every channel excludes the table and the replica is read-only. A
         // writable replica may get its own writes to the table.
@@ -87,10 +89,10 @@ impl ReplicationFilters {
             .collect::<Option<Vec<_>>>()?
             .pop()
             .filter(|_| !self.takes_writes)?;
-        Some(format!(
-            "the server is a replica, and its filter {setting} excludes `{schema}.{name}` from replication. Remedy: \
-             change that filter, or point the DSN at the primary"
-        ))
+        Some(
+            diagnosis!("the server is a replica, and its filter {setting} excludes `{schema}.{name}` from replication")
+                .with_remedy("change that filter, or point the DSN at the primary"),
+        )
     }
 
     pub(super) fn add_binlog_setting_findings(
@@ -101,12 +103,17 @@ impl ReplicationFilters {
     ) {
         if (!self.channels.is_empty() || variables.galera_node().is_some()) && !variables.logs_replicated_changes() {
             let tables: Vec<_> = selector.table_patterns().map(NamePattern::as_str).collect();
-            comparison.faults.push(format!(
-                "replicated changes of `{}` are not in this server's binlog, because log_replica_updates \
-                 (log_slave_updates) is off. Remedy: {}, or point the DSN at the primary",
-                tables.join("`, `"),
-                managed::remedy_for_change_needing_restart(self.hosting, "turn that setting on")
-            ));
+            comparison.faults.push(
+                diagnosis!(
+                    "replicated changes of `{}` are not in this server's binlog, because log_replica_updates \
+                     (log_slave_updates) is off",
+                    tables.join("`, `")
+                )
+                .with_remedy(format!(
+                    "{}, or point the DSN at the primary",
+                    managed::remedy_for_change_needing_restart(self.hosting, "turn that setting on")
+                )),
+            );
         }
         if !variables.logs_column_names()
             && self
@@ -114,11 +121,17 @@ impl ReplicationFilters {
                 .as_ref()
                 .is_some_and(|binlog| !filter_list_entries(binlog, "binlog_do_db").is_empty())
         {
-            comparison.warnings.push(format!(
-                "binlog_do_db is set, so the server does not log an ALTER TABLE from a session with another default \
-                 database, and rows written before or after such a statement can become invalid events. Remedy: {}",
-                managed::remedy_for_global_variable(self.hosting, "binlog_row_metadata", "'FULL'")
-            ));
+            comparison.warnings.push(
+                diagnosis!(
+                    "binlog_do_db is set, so the server does not log an ALTER TABLE from a session with another \
+                     default database, and rows written before or after such a statement can become invalid events"
+                )
+                .with_remedy(managed::remedy_for_global_variable(
+                    self.hosting,
+                    "binlog_row_metadata",
+                    "'FULL'",
+                )),
+            );
         }
     }
 

@@ -3,23 +3,6 @@
 mod filters;
 mod outbox_columns;
 
-use std::sync::Arc;
-use std::time::Duration;
-
-pub(crate) use filters::run_first_supported_query;
-use tailpost_clients::mysql::client::MysqlClient;
-use tailpost_config as config;
-use tailpost_config::NamePattern;
-use tailpost_core::event::SelectedAs;
-use tailpost_core::report::error_text::error_chain;
-use tailpost_core::row::NameCase;
-use tailpost_core::status::SourceStatus;
-use tailpost_source::TableCoverageReport;
-use tailpost_source::select::ChangeSelector;
-use tailpost_source::table_coverage::{TableCoverageResult, describe_unselected_outbox, unselected_outbox_patterns};
-use tokio::sync::Notify;
-use tokio::time::{sleep, timeout};
-
 use self::filters::ReplicationFilters;
 use crate::assemble::tables::{SYSTEM_SCHEMAS, TABLE_TYPES};
 use crate::connection::endpoint::MysqlEndpoint;
@@ -28,6 +11,21 @@ use crate::connection::server::{ServerVariables, quote_literal, table_patterns_t
 use crate::error::MysqlError;
 use crate::history::schema;
 use crate::history::schema::TablePresence;
+pub(crate) use filters::run_first_supported_query;
+use std::sync::Arc;
+use std::time::Duration;
+use tailpost_clients::mysql::client::MysqlClient;
+use tailpost_config as config;
+use tailpost_config::NamePattern;
+use tailpost_core::event::SelectedAs;
+use tailpost_core::report::{ACCOUNT, Diagnosis, diagnosis, log_failure};
+use tailpost_core::row::NameCase;
+use tailpost_core::status::SourceStatus;
+use tailpost_source::TableCoverageReport;
+use tailpost_source::select::ChangeSelector;
+use tailpost_source::table_coverage::{TableCoverageResult, describe_unselected_outbox, unselected_outbox_patterns};
+use tokio::sync::Notify;
+use tokio::time::{sleep, timeout};
 
 /// Interval between two checks of the selected tables. DDL in the binlog also triggers a check; the interval catches
 /// changes that the binlog does not show.
@@ -91,7 +89,11 @@ pub(crate) async fn watch_selected_tables(
                 report.report_coverage_changes(&source_status, comparison);
             }
             Err(error) => {
-                tracing::debug!(error = %error_chain(&error), "cannot check whether the selected tables are captured");
+                log_failure!(
+                    debug,
+                    error = error,
+                    "cannot check whether the selected tables are captured"
+                );
             }
         }
     }
@@ -233,7 +235,7 @@ pub(crate) fn build_grant_select_sql(pattern: &NamePattern, dsn: &config::MysqlD
         Some((schema, _)) if !schema.contains(['*', '%', '?']) => format!("`{}`.*", schema.replace('`', "``")),
         _ => "*.*".to_owned(),
     };
-    format!("GRANT SELECT ON {tables} to the DSN's user")
+    format!("GRANT SELECT ON {tables} TO {ACCOUNT}")
 }
 
 async fn explain_unmatched_pattern(
@@ -251,14 +253,13 @@ async fn explain_unmatched_pattern(
     if let Some(near) = tables.iter().find(is_near) {
         let name = near.full_name();
         comparison.faults.push(match near.engine {
-            None => format!(
-                "`{name}` is a view, and the binlog never has rows of a view. Remedy: list the underlying tables in \
-                 the pipeline file instead"
-            ),
-            Some(_) => format!(
+            None => diagnosis!("`{name}` is a view, and the binlog never has rows of a view")
+                .with_remedy("list the underlying tables in the pipeline file instead"),
+            Some(_) => diagnosis!(
                 "`{pattern}` matches no table, because this server distinguishes upper case from lower case in table \
-                 names. Remedy: spell the name as in `{name}`"
-            ),
+                 names"
+            )
+            .with_remedy(format!("spell the name as in `{name}`")),
         });
         return Ok(());
     }
@@ -274,13 +275,15 @@ async fn explain_unmatched_pattern(
                 .flatten(),
         );
     }
-    let text = format!(
-        "`{pattern}` matches no table that the DSN's user can see{}. Remedy: if the table was renamed, add its new \
-         name to the pipeline file, and keep the old one until the pipeline has caught up. Otherwise correct the name, \
-         create the table, or run {}",
-        pattern.hint_at_similar_table(&names),
+    let text = diagnosis!(
+        "`{pattern}` matches no table that the DSN's user can see{}",
+        pattern.hint_at_similar_table(&names)
+    )
+    .with_remedy(format!(
+        "if the table was renamed, add its new name to the pipeline file, and keep the old one until the pipeline has \
+         caught up. Otherwise correct the name, create the table, or run {}",
         build_grant_select_sql(pattern, dsn)
-    );
+    ));
     let is_gone = if pattern.is_literal() {
         pattern.as_str().contains('.')
             && matches!(
@@ -300,7 +303,7 @@ async fn explain_unmatched_pattern(
 }
 
 /// Reports a table that does not use InnoDB on a cluster, because clusters replicate only InnoDB tables.
-fn unreplicated_engine_message(table: &ListedTable, variables: &ServerVariables) -> Option<String> {
+fn unreplicated_engine_message(table: &ListedTable, variables: &ServerVariables) -> Option<Diagnosis> {
     let engine = table.engine.as_deref().filter(|engine| *engine != "InnoDB")?;
     let effect = match variables.galera_node() {
         Some(_) => "Galera does not replicate: rows written on other nodes never arrive",
@@ -313,8 +316,10 @@ fn unreplicated_engine_message(table: &ListedTable, variables: &ServerVariables)
         "BLACKHOLE" => "drop it and create it again with".to_owned(),
         _ => format!("ALTER TABLE {name}"),
     };
-    Some(format!(
-        "`{name}` is a {engine} table, which {effect}. Remedy: {remedy} ENGINE = InnoDB, with a primary key. An \
-         outbox stays empty if the application deletes each row in the transaction that inserts it"
-    ))
+    Some(
+        diagnosis!("`{name}` is a {engine} table, which {effect}").with_remedy(format!(
+            "{remedy} ENGINE = InnoDB, with a primary key. An outbox stays empty if the application deletes each row \
+             in the transaction that inserts it"
+        )),
+    )
 }

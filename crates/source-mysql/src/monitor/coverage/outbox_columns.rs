@@ -1,6 +1,7 @@
 //! Reads the columns of an outbox table, and compares them with the pipeline file.
 
 use tailpost_config::{ColumnProblem, OutboxFields, OutboxTable, Severity, UnsuitableColumn};
+use tailpost_core::report::diagnosis;
 use tailpost_core::row::NameCase;
 
 use super::ListedTable;
@@ -57,13 +58,16 @@ fn zero_padded_column_warning(table: &ListedTable, name: &str, bytes: u32, nulla
         name: name.to_owned(),
         severity: Severity::Warning,
         // The UPDATE cuts off only zeros, so the last statement fails if a value is longer than a UUID.
-        description: format!(
+        description: diagnosis!(
             "of type BINARY({bytes}), which the server pads with zeros, so a key or an id from it has {} hexadecimal \
-             digits. Remedy: if it holds the UUIDs of Hibernate 5, and keys and ids may change, run ALTER TABLE \
-             {table} MODIFY {column} VARBINARY({bytes}) {nullability}; UPDATE {table} SET {column} = LEFT({column}, 16) \
-             WHERE {column} = RPAD(LEFT({column}, 16), {bytes}, X'00'); ALTER TABLE {table} MODIFY {column} BINARY(16) \
-             {nullability}",
+             digits",
             u64::from(bytes) * 2
-        ),
+        )
+        .with_remedy(format!(
+            "if it holds the UUIDs of Hibernate 5, and keys and ids may change, run ALTER TABLE {table} MODIFY \
+             {column} VARBINARY({bytes}) {nullability}; UPDATE {table} SET {column} = LEFT({column}, 16) WHERE \
+             {column} = RPAD(LEFT({column}, 16), {bytes}, X'00'); ALTER TABLE {table} MODIFY {column} BINARY(16) \
+             {nullability}"
+        )),
     }
 }

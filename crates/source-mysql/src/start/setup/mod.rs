@@ -8,6 +8,7 @@ use std::sync::Arc;
 use tailpost_config::{GtidStart, MysqlStart};
 use tailpost_core::position::gtid::{GtidSet, MariadbGtid, MariadbGtids};
 use tailpost_core::position::{BinlogCoordinates, ByFile, LogMark, MysqlBase, MysqlPosition};
+use tailpost_core::report::{Diagnosis, Failure, diagnosis};
 use tailpost_source::RecoveryOverride;
 
 use super::binlog_mismatch::BinlogMismatch;
@@ -17,16 +18,21 @@ use crate::error::MysqlError;
 /// The largest file offset at which a stream can start, because the protocol's field has 32 bits.
 const LARGEST_OFFSET: u64 = u32::MAX as u64;
 
-const NEVER_HAD: &str = "the server never had them. Remedy: check the DSN";
-const WERE_PURGED: &str = "these transactions come after the start position and were purged. Remedy: add their GTIDs to \
-                           the start position to skip them";
+fn never_had() -> Diagnosis {
+    diagnosis!("the server never had them").with_remedy("check the DSN")
+}
+
+fn were_purged() -> Diagnosis {
+    diagnosis!("these transactions come after the start position and were purged")
+        .with_remedy("add their GTIDs to the start position to skip them")
+}
 
 /// The decision where to start reading the binlog.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct MysqlStartPlan {
     pub(crate) position: MysqlPosition,
     /// A description of the gap that the operator accepted, if any.
-    pub(crate) gap: Option<String>,
+    pub(crate) gap: Option<Diagnosis>,
 }
 
 /// Decides where to start reading. `refused` is the server's error for the previous decision; it is set only with
@@ -45,20 +51,20 @@ pub(crate) fn plan_start(
     if recovery.refills_up_to_end_of_log() {
         return Ok(MysqlStartPlan {
             position: first_start_position(server, &MysqlStart::Latest, None)?,
-            gap: Some("the refill replaces a part of the binlog".to_owned()),
+            gap: Some("the refill replaces a part of the binlog".into()),
         });
     }
     if let Some(refused) = refused {
         return Ok(MysqlStartPlan {
             position: new_position(server, earliest_start_point(server), server.binlog_start()),
-            gap: Some(refused.to_string()),
+            gap: Some(refused.diagnosis()),
         });
     }
     let aside = recovery == RecoveryOverride::FromSlot && saved.is_some();
     let Some(saved) = saved.filter(|_| !aside) else {
         return Ok(MysqlStartPlan {
             position: first_start_position(server, start, start_gtids)?,
-            gap: aside.then(|| "the checkpoint is set aside because of --from-slot".to_owned()),
+            gap: aside.then(|| "the checkpoint is set aside because of --from-slot".into()),
         });
     };
     match resolve_resume_position(saved, server) {
@@ -73,7 +79,7 @@ pub(crate) fn plan_start(
             otherwise: Some(otherwise),
         }) if recovery.passes_gap() => Ok(MysqlStartPlan {
             position: *otherwise,
-            gap: Some(error.to_string()),
+            gap: Some(error.diagnosis()),
         }),
         Err(StartRefusal { error, .. }) => Err(*error),
     }
@@ -109,7 +115,7 @@ pub(crate) fn plan_start_after_binlog_mismatch(
     }
     Ok(MysqlStartPlan {
         position: first_start_position(server, &start, unread_gtids)?,
-        gap: Some(error.to_string()),
+        gap: Some(error.diagnosis()),
     })
 }
 
@@ -391,7 +397,7 @@ fn check_mysql_start_gtids(set: &GtidSet, executed: &GtidSet, purged: &GtidSet) 
         return Err(MysqlError::StartMissing {
             start: set.to_string(),
             missing: unknown.to_string(),
-            reason: NEVER_HAD,
+            reason: never_had(),
         });
     }
     let gone = purged.difference(set);
@@ -399,7 +405,7 @@ fn check_mysql_start_gtids(set: &GtidSet, executed: &GtidSet, purged: &GtidSet) 
         return Err(MysqlError::StartMissing {
             start: set.to_string(),
             missing: gone.to_string(),
-            reason: WERE_PURGED,
+            reason: were_purged(),
         });
     }
     Ok(())
@@ -413,10 +419,10 @@ fn check_mariadb_start_gtids(gtids: &MariadbGtids, oldest: &MariadbGtids, log: &
         reason,
     };
     if let Some(unknown) = gtids.iter().find(|gtid| !can_stream_after_gtid(log, gtid)) {
-        return Err(missing(unknown, NEVER_HAD));
+        return Err(missing(unknown, never_had()));
     }
     match find_needed_purged_gtid(gtids, oldest) {
-        Some(gone) => Err(missing(gone, WERE_PURGED)),
+        Some(gone) => Err(missing(gone, were_purged())),
         None => Ok(()),
     }
 }

@@ -2,6 +2,7 @@ use std::collections::HashMap;
 
 use tailpost_clients::mysql::MysqlClientError;
 use tailpost_core::position::ServerIdentity;
+use tailpost_core::report::Failure;
 
 use super::*;
 use crate::connection::server::{Flavor, ServerVariables};
@@ -63,7 +64,9 @@ fn go(
 fn begin(server: &MysqlServerInfo, start: &MysqlStart) -> Result<MysqlPosition, String> {
     let start_gtids = "0-1-5".parse().unwrap();
     let planned = plan_start(None, server, start, Some(&start_gtids), RecoveryOverride::Nothing, None);
-    planned.map(|plan| plan.position).map_err(|error| error.to_string())
+    planned
+        .map(|plan| plan.position)
+        .map_err(|error| error.diagnosis().line())
 }
 
 /// Checks that the position is refused with these words. Returns the position to resume from if the operator accepts
@@ -71,12 +74,13 @@ fn begin(server: &MysqlServerInfo, start: &MysqlStart) -> Result<MysqlPosition, 
 fn refused(saved: &MysqlPosition, server: &MysqlServerInfo, words: &[&str]) -> MysqlPosition {
     let error = go(Some(saved), server, RecoveryOverride::Nothing)
         .unwrap_err()
-        .to_string();
+        .diagnosis()
+        .line();
     for word in words {
         assert!(error.contains(word), "{word}: {error}");
     }
     let accepted = go(Some(saved), server, RecoveryOverride::AcceptGap).unwrap();
-    assert_eq!(accepted.gap, Some(error));
+    assert_eq!(accepted.gap.map(|gap| gap.line()), Some(error));
     accepted.position
 }
 
@@ -142,15 +146,15 @@ fn a_mariadb_start_gtid_is_refused_if_unknown_or_followed_by_purged_transactions
         assert_eq!(position.base, MysqlBase::Mariadb(good.parse().unwrap()));
     }
     for (wrong, missing, reason) in [
-        ("0-1-10,2-1-5", "0-1-10", NEVER_HAD),
-        ("0-2-3,2-1-5", "0-2-3", NEVER_HAD),
-        ("0-1-3,2-1-5,7-1-1", "7-1-1", NEVER_HAD),
-        ("0-1-2,2-1-5", "0-1-3", WERE_PURGED),
-        ("0-1-3", "2-1-5", WERE_PURGED),
+        ("0-1-10,2-1-5", "0-1-10", never_had()),
+        ("0-2-3,2-1-5", "0-2-3", never_had()),
+        ("0-1-3,2-1-5,7-1-1", "7-1-1", never_had()),
+        ("0-1-2,2-1-5", "0-1-3", were_purged()),
+        ("0-1-3", "2-1-5", were_purged()),
     ] {
         let error = begin(&server, &start(wrong)).unwrap_err();
         assert!(
-            error.contains(&format!("lacks {missing}: {reason}")),
+            error.contains(&format!("lacks {missing}: {}", reason.line())),
             "{wrong}: {error}"
         );
     }
@@ -333,7 +337,7 @@ fn with_the_accept_gap_flag_a_refused_position_continues_at_the_oldest_binlog() 
     )
     .unwrap();
     assert_eq!(plan.position.base, MysqlBase::Mariadb("0-1-3".parse().unwrap()));
-    assert_eq!(plan.gap, Some(refusal.to_string()));
+    assert_eq!(plan.gap, Some(refusal.diagnosis()));
 }
 
 #[test]
@@ -401,7 +405,7 @@ fn resuming_from_a_file_offset_beyond_4_gib_is_refused() {
     assert_eq!(then.place, place("binlog.000008", 4));
     server.files.pop();
     let error = go(Some(&position), &server, RecoveryOverride::AcceptGap).unwrap_err();
-    assert!(error.to_string().contains("FLUSH BINARY LOGS"), "{error}");
+    assert!(error.diagnosis().line().contains("FLUSH BINARY LOGS"), "{error}");
 }
 
 #[test]
@@ -426,7 +430,7 @@ fn the_from_slot_flag_ignores_the_checkpoint_and_starts_at_the_oldest_binlog() {
     let position = saved(&server, MysqlBase::Gtids(set("A:1-5")), server.binlog_end());
     let plan = go(Some(&position), &server, RecoveryOverride::FromSlot).unwrap();
     assert_eq!(plan.position.base, MysqlBase::Gtids(set("A:1-7")));
-    assert!(plan.gap.unwrap().contains("set aside"));
+    assert!(plan.gap.unwrap().line().contains("set aside"));
 }
 
 #[test]

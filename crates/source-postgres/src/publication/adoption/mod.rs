@@ -12,19 +12,6 @@
 
 pub(crate) mod copy;
 
-use std::collections::HashMap;
-use std::time::Duration;
-
-use serde::{Deserialize, Serialize};
-use tailpost_clients::backoff::Backoff;
-use tailpost_core::failpoint;
-use tailpost_core::position::Lsn;
-use tailpost_core::report::error_text::error_chain;
-use tailpost_core::status::SourceStatus;
-use tailpost_source::select::ChangeSelector;
-use tailpost_source::{RecoveryAction, TableCoverageReport};
-use tokio::time::{Instant, sleep};
-
 use super::catalog::TableFacts;
 use super::coverage::PublicationCoverage;
 use super::journal::{AdoptionJournal, PendingTable};
@@ -35,6 +22,17 @@ use crate::error::PostgresError;
 use crate::open_writers::query_writer_xids;
 use crate::pgoutput::relation::RelationName;
 use crate::stream::starter::ReplicationStarter;
+use serde::{Deserialize, Serialize};
+use std::collections::HashMap;
+use std::time::Duration;
+use tailpost_clients::backoff::Backoff;
+use tailpost_core::failpoint;
+use tailpost_core::position::Lsn;
+use tailpost_core::report::{Diagnosis, Failure, RecoveryAction, diagnosis};
+use tailpost_core::status::SourceStatus;
+use tailpost_source::TableCoverageReport;
+use tailpost_source::select::ChangeSelector;
+use tokio::time::{Instant, sleep};
 
 /// The prefix of messages that hold a [`Marker`] as JSON.
 pub(crate) const MARKER_PREFIX: &str = "tailpost.adoption";
@@ -117,7 +115,7 @@ struct OpenWriteTransactions {
 impl TableAdopter<'_> {
     /// Adds all missing tables to the publication and copies their rows. After each round, `report_obstacles` gets
     /// the problems that block this.
-    pub(crate) async fn run(self, report_obstacles: impl Fn(Vec<String>)) -> Result<(), PostgresError> {
+    pub(crate) async fn run(self, report_obstacles: impl Fn(Vec<Diagnosis>)) -> Result<(), PostgresError> {
         let control = self.connect().await?;
         let mut journal = AdoptionJournal::read(&control, self.publication()).await?;
         if journal.are_table_additions_done_at(query_lowest_confirmed_lsn(&control).await?) {
@@ -141,11 +139,12 @@ impl TableAdopter<'_> {
                         )
                         .await?;
                     let name = &table.name;
-                    let error = error_chain(&error);
+                    let error = error.diagnosis();
                     let statement = coverage.add_table_statement(table);
-                    obstacles.push(format!(
-                        "table `{name}` is not in the publication: {error}. Remedy: fix this error, or run {statement}"
-                    ));
+                    obstacles.push(
+                        diagnosis!("table `{name}` is not in the publication: {error}")
+                            .with_remedy(format!("fix this error, or run {statement}")),
+                    );
                 }
             }
             for table in journal.pending.clone() {
@@ -158,12 +157,14 @@ impl TableAdopter<'_> {
                 if wait.xids.is_empty() {
                     self.finish_adding_table(&control, &mut journal, &table).await?;
                 } else if wait.since.elapsed() >= LONG_WAIT_THRESHOLD {
-                    obstacles.push(format!(
-                        "events of the new table `{}` are held back until the open transactions {} end. Remedy: look \
-                         for these ids in backend_xid of pg_stat_activity, and in pg_prepared_xacts",
-                        table.selected_as,
-                        wait.xids.join(", ")
-                    ));
+                    obstacles.push(
+                        diagnosis!(
+                            "events of the new table `{}` are held back until the open transactions {} end",
+                            table.selected_as,
+                            wait.xids.join(", ")
+                        )
+                        .with_remedy("look for these ids in backend_xid of pg_stat_activity, and in pg_prepared_xacts"),
+                    );
                 }
             }
             report_obstacles(obstacles);
@@ -290,12 +291,12 @@ impl TableAdopter<'_> {
             not_copied => {
                 control.execute(ACTION, "ROLLBACK; BEGIN").await?;
                 if let Err(error) = not_copied {
-                    let text = format!(
-                        "the rows that `{}` had before it was added to the publication were not published: {}. \
-                         Remedy: insert the missing events again, then restart tailpost",
+                    let text = diagnosis!(
+                        "the rows that `{}` had before it was added to the publication were not published: {}",
                         table.selected_as,
-                        error_chain(&error)
-                    );
+                        error.diagnosis()
+                    )
+                    .with_remedy("insert the missing events again, then restart tailpost");
                     self.report.report_missed_events(self.source_status, text);
                 }
                 self.record_add_table_step(control, journal, table, AdoptionStep::NotCopied)

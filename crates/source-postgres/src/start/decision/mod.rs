@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use tailpost_config::{PostgresStart, SlotKind};
 use tailpost_core::position::{LogPosition, Lsn, Position, PostgresPosition, SlotIdentity};
+use tailpost_core::report::{Diagnosis, Failure};
 use tailpost_source::ownership::{EarlierRuns, LockHolder, PipelineIdentity};
 use tailpost_source::{OwnershipError, RecoveryOverride};
 use tailpost_stores::earlier_runs::EarlierRunTrace;
@@ -94,10 +95,10 @@ impl SlotRules<'_> {
         runs: &EarlierRuns,
         slots: SlotEvidence,
         recovery: RecoveryOverride,
-    ) -> Result<Option<String>, PostgresError> {
+    ) -> Result<Option<Diagnosis>, PostgresError> {
         match self.find_gap(runs, slots)? {
             None => Ok(None),
-            Some(gap) if recovery.passes_gap() => Ok(Some(gap.to_string())),
+            Some(gap) if recovery.passes_gap() => Ok(Some(gap.diagnosis())),
             Some(gap) => Err(gap),
         }
     }
@@ -219,16 +220,16 @@ pub(super) fn start_in_slot(
 }
 
 /// Describes the gap that the operator's flag accepts in a start whose plan has no gap.
-pub(super) fn describe_accepted_gap(admission: &SlotAdmission, skips_slot: bool) -> Option<String> {
+pub(super) fn describe_accepted_gap(admission: &SlotAdmission, skips_slot: bool) -> Option<Diagnosis> {
     admission
         .gap
         .clone()
         .or_else(|| match admission.approved_start.recovery {
             RecoveryOverride::FromSlot => {
-                Some("--from-slot: the checkpoint is set aside, and reading starts at the slot's position".to_owned())
+                Some("--from-slot: the checkpoint is set aside, and reading starts at the slot's position".into())
             }
             RecoveryOverride::AcceptGap => {
-                skips_slot.then(|| "`start: latest` skips the events that the slot holds".to_owned())
+                skips_slot.then(|| "`start: latest` skips the events that the slot holds".into())
             }
             RecoveryOverride::Nothing | RecoveryOverride::RefillFlag | RecoveryOverride::Refill { .. } => None,
         })

@@ -125,7 +125,7 @@ fn start_latest_skips_a_readable_slot_only_if_accept_gap_has_no_other_use() {
             approved_start: Starter::new(&[], flag).start(None, &EarlierRuns::default()).unwrap(),
             has_run: has_run.then(String::new),
             reached: None,
-            gap: has_gap.then(String::new),
+            gap: has_gap.then(Default::default),
             revision: None,
             selected: None,
             outboxes: Default::default(),

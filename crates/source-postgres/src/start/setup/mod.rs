@@ -5,6 +5,7 @@
 
 use tailpost_config::PostgresStart;
 use tailpost_core::position::{Landmark, Lsn, PostgresPosition};
+use tailpost_core::report::{Diagnosis, Failure};
 use tailpost_source::RecoveryOverride;
 
 use super::timeline::{TimelineHistory, convert_to_server_timeline};
@@ -28,13 +29,13 @@ pub(crate) enum PostgresStartPlan {
     /// The slot exists, so start at this position. `gap` describes a gap that the operator accepted.
     Resume {
         position: PostgresPosition,
-        gap: Option<String>,
+        gap: Option<Diagnosis>,
     },
     /// Create the slot, after dropping an unusable one if `drop_first` is set. Events before `from` are skipped.
     CreateSlot {
         drop_first: bool,
         from: Lsn,
-        gap: Option<String>,
+        gap: Option<Diagnosis>,
     },
 }
 
@@ -68,7 +69,7 @@ pub(crate) fn plan_start(
     // If the start may pass a gap, the error that would have stopped it becomes the gap's description.
     let unless_accepted = |error: PostgresError| {
         if wanted.recovery.passes_gap() {
-            Ok(Some(error.to_string()))
+            Ok(Some(error.diagnosis()))
         } else {
             Err(error)
         }
@@ -136,7 +137,7 @@ pub(crate) fn plan_start(
         (None, _) if saved.is_some() => at(confirmed.max(done)),
         (None, _) => at(start_lsn_without_checkpoint(server, confirmed, wanted)?),
         (Some(_), Some(refused)) => {
-            gap = Some(refused.to_owned());
+            gap = Some(refused.to_owned().into());
             at(confirmed)
         }
         (Some(carried), None) => match (
@@ -230,7 +231,7 @@ fn plan_new_slot(
     server: &ClusterFacts,
     wanted: StartSettings<'_>,
     drop_first: bool,
-    gap: Option<String>,
+    gap: Option<Diagnosis>,
 ) -> Result<PostgresStartPlan, PostgresError> {
     if !wanted.create && !drop_first {
         return Err(PostgresError::SlotMissing {

@@ -1,5 +1,7 @@
 //! Where to resume, for every conflict between checkpoint, slot and server.
 
+use tailpost_core::report::Failure;
+
 use super::*;
 
 pub(crate) fn slot() -> SlotFacts {
@@ -105,7 +107,7 @@ fn a_slot_ahead_of_the_checkpoint_halts_until_the_gap_is_accepted() {
         wanted(RecoveryOverride::Nothing),
     )
     .expect_err("a gap");
-    let text = error.to_string();
+    let text = error.diagnosis().line();
     assert!(
         text.contains("0/64") && text.contains("0/63") && text.contains("--accept-gap"),
         "{text}"
@@ -145,7 +147,7 @@ fn a_checkpoint_of_another_server_is_refused_even_with_the_accept_gap_flag() {
     };
     for recovery in [RecoveryOverride::Nothing, RecoveryOverride::AcceptGap] {
         let error = plan_start(Some(&saved(150)), &other, Some(&slot()), wanted(recovery)).expect_err("another server");
-        assert!(error.to_string().contains("--from-slot"), "{error}");
+        assert!(error.diagnosis().line().contains("--from-slot"), "{error}");
     }
     assert_eq!(
         base_of(plan_start(
@@ -165,7 +167,8 @@ fn a_physical_temporary_two_phase_wrong_plugin_or_wrong_database_slot_is_refused
         change(&mut slot);
         plan_start(None, &server(), Some(&slot), wanted(RecoveryOverride::AcceptGap))
             .expect_err("another kind")
-            .to_string()
+            .diagnosis()
+            .line()
     };
     assert!(of(|slot| slot.plugin = Some("wal2json".to_owned())).contains("wal2json"));
     assert!(of(|slot| slot.plugin = None).contains("physical"));
@@ -187,13 +190,13 @@ fn an_invalidated_slot_gives_an_error_with_the_reason() {
         wanted(RecoveryOverride::Nothing),
     )
     .expect_err("lost");
-    assert!(error.to_string().contains("wal_status is lost"), "{error}");
+    assert!(error.diagnosis().line().contains("wal_status is lost"), "{error}");
     let reason = SlotFacts {
         invalidation_reason: Some("idle_timeout".to_owned()),
         ..slot()
     };
     let error = plan_start(None, &server(), Some(&reason), wanted(RecoveryOverride::Nothing)).expect_err("lost");
-    assert!(error.to_string().contains("idle_timeout"), "{error}");
+    assert!(error.diagnosis().line().contains("idle_timeout"), "{error}");
 }
 
 #[test]
@@ -289,7 +292,10 @@ fn a_slot_lost_in_a_promotion_halts_and_recommends_a_failover_slot() {
     ] {
         let drop_first = slot.is_some();
         let decide = |recovery| plan_start(Some(&saved(150)), &promoted(200), slot.as_ref(), wanted(recovery));
-        let text = decide(RecoveryOverride::Nothing).expect_err("no slot").to_string();
+        let text = decide(RecoveryOverride::Nothing)
+            .expect_err("no slot")
+            .diagnosis()
+            .line();
         for part in [found, "timeline 2", "make it with failover", "--accept-gap"] {
             assert!(text.contains(part), "`{part}`: {text}");
         }

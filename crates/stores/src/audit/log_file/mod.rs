@@ -8,6 +8,7 @@ use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::{self, Read as _, Seek as _, SeekFrom, Write as _};
 use std::path::{Path, PathBuf};
 
+use tailpost_core::report::Failure;
 use tailpost_core::time::calendar::format_rfc3339_millis;
 
 use super::chain::{CONTINUES, ChainLink, HashChainHead};
@@ -17,17 +18,17 @@ use crate::atomic_file::{parent_folder, sync_folder};
 use crate::line_end::{complete_lines_len, line_end_before};
 
 /// Why the audit log cannot be written. The operation is retried after each of these errors.
-#[derive(Debug, thiserror::Error)]
+#[derive(Debug, thiserror::Error, Failure)]
 pub enum AuditLogError {
     #[error("audit log not writable: cannot open `{}`", path.display())]
     Open { path: PathBuf, source: io::Error },
     #[error("audit log not writable: `{}` is in use by another process", path.display())]
     InUse { path: PathBuf },
-    #[error("audit log not writable: the last line of `{}` was changed or is not an audit log line. Remedy: move this \
-             file and the files `{}.*` elsewhere to start a new audit log", path.display(), path.display())]
+    #[error("audit log not writable: the last line of `{}` was changed or is not an audit log line", path.display())]
+    #[remedy("move this file and the files `{}.*` elsewhere to start a new audit log", path.display())]
     Damaged { path: PathBuf },
-    #[error("audit log not writable: cannot write to `{}`, expected a writable file. Remedy: make room on its disk, \
-             or grant write permission", path.display())]
+    #[error("audit log not writable: cannot write to `{}`, expected a writable file", path.display())]
+    #[remedy("make room on its disk, or grant write permission")]
     Write { path: PathBuf, source: io::Error },
     #[error("audit log not writable: cannot sync `{}` to disk", path.display())]
     Sync { path: PathBuf, source: io::Error },

@@ -1,3 +1,5 @@
+use tailpost_core::report::Failure;
+
 use super::*;
 use crate::audit::AuditVerifier;
 
@@ -125,7 +127,10 @@ fn only_one_process_can_open_an_audit_log() {
     first.open().unwrap();
     let mut second = AuditLog::new(settings);
     let error = second.open().unwrap_err();
-    assert!(error.to_string().ends_with("is in use by another process"), "{error}");
+    assert!(
+        error.diagnosis().line().ends_with("is in use by another process"),
+        "{error}"
+    );
     drop(first);
     second.open().unwrap();
 }

@@ -20,6 +20,7 @@ use tailpost_config as config;
 use tailpost_config::CheckpointTopic;
 use tailpost_core::delivery::{DeliveryError, DeliveryErrorKind};
 use tailpost_core::position::Position;
+use tailpost_core::report::{Diagnosis, Failure, diagnosis};
 
 use super::document::{Document, VERSION};
 use super::{AcceptedGapTracker, CheckpointError, CheckpointOwner, CheckpointStore};
@@ -37,41 +38,49 @@ pub enum WrittenBy {
 }
 
 /// Why a checkpoint could not be read from Kafka or saved there.
-#[derive(Debug, thiserror::Error)]
+#[derive(Debug, thiserror::Error, Failure)]
 pub enum KafkaStoreError {
-    #[error("cannot create a Kafka client for checkpoints: {reason}. Remedy: check client_conf")]
+    #[error("cannot create a Kafka client for checkpoints: {reason}")]
+    #[remedy("check client_conf")]
     Client { reason: String },
-    #[error("{reason}")]
-    Unavailable { reason: String },
-    #[error("{text}")]
-    Refused { text: String },
+    #[error("{}", reason.cause())]
+    #[retry]
+    Unavailable { reason: Diagnosis },
+    #[error("{}", text.cause())]
+    Refused { text: Diagnosis },
     /// The brokers refuse the store's producer, and only a new producer can succeed.
-    #[error("{text}")]
-    Unusable { text: String },
+    #[error("{}", text.cause())]
+    Unusable { text: Diagnosis },
     #[error(
         "checkpoint topic `{topic}` cannot be read to its end: a transaction is open since offset {stable}, expected \
-         no open transaction before offset {end}. Remedy: a running transaction of another pipeline ends within its \
-         transaction.timeout.ms, and each pipeline aborts its own hanging transaction when it starts. If the offset \
-         stays, run `kafka-transactions.sh --bootstrap-server BROKER find-hanging --topic {topic} --partition 0`, and \
-         then the same command with `abort --start-offset {stable}` in place of `find-hanging`"
+         no open transaction before offset {end}"
     )]
+    #[remedy(
+        "wait: a running transaction of another pipeline ends within its transaction.timeout.ms, and each pipeline \
+         aborts its own hanging transaction when it starts. If the offset stays, run `kafka-transactions.sh \
+         --bootstrap-server BROKER find-hanging --topic {topic} --partition 0`, and then the same command with `abort \
+         --start-offset {stable}` in place of `find-hanging`"
+    )]
+    #[retry]
     HeldBack { topic: String, stable: i64, end: i64 },
-    #[error(
-        "checkpoint topic `{topic}` cannot be read: its partition has no leader, or the topic was deleted. Remedy: \
-         start the brokers that host it"
-    )]
+    #[error("checkpoint topic `{topic}` cannot be read: its partition has no leader, or the topic was deleted")]
+    #[remedy("start the brokers that host it")]
+    #[retry]
     Leaderless { topic: String },
     #[error(
         "checkpoint topic `{topic}` holds no checkpoint of pipeline `{pipeline}` any more: the topic was deleted or \
-         emptied. Remedy: restart tailpost with the same --state-dir, which continues at the slot's position \
-         (PostgreSQL) or from the copy in that folder (MySQL, MariaDB). Or save an exported position with `tailpost \
-         position import --from FILE`"
+         emptied"
+    )]
+    #[remedy(
+        "restart tailpost with the same --state-dir, which continues at the slot's position (PostgreSQL) or from the \
+         copy in that folder (MySQL, MariaDB). Or save an exported position with `tailpost position import --from \
+         FILE`"
     )]
     Vanished { topic: String, pipeline: String },
-    #[error(
-        "checkpoint `{key}` in topic `{topic}` is damaged ({reason}). Remedy: save the copy in the state folder \
-         with `tailpost position import --replace --from NAME.json.copy`. `tailpost position set` also replaces it, and \
-         skips the events before the position that you name"
+    #[error("checkpoint `{key}` in topic `{topic}` is damaged ({reason})")]
+    #[remedy(
+        "save the copy in the state folder with `tailpost position import --replace --from NAME.json.copy`. `tailpost \
+         position set` also replaces it, and skips the events before the position that you name"
     )]
     Damaged { topic: String, key: String, reason: String },
     #[error(
@@ -79,25 +88,11 @@ pub enum KafkaStoreError {
     )]
     Version { topic: String, key: String, found: u32 },
     #[error(
-        "this instance is fenced: another instance of the pipeline now saves its checkpoint to topic `{topic}` \
-         ({reason}), or another pipeline has the same name or `transactional_id`"
+        "this instance is fenced: another instance of the pipeline now saves its checkpoint to topic `{topic}` ({}), \
+         or another pipeline has the same name or `transactional_id`",
+        reason.cause()
     )]
-    Fenced { topic: String, reason: String },
-}
-
-impl KafkaStoreError {
-    pub(super) fn is_transient(&self) -> bool {
-        match self {
-            Self::Unavailable { .. } | Self::HeldBack { .. } | Self::Leaderless { .. } => true,
-            Self::Client { .. }
-            | Self::Vanished { .. }
-            | Self::Refused { .. }
-            | Self::Unusable { .. }
-            | Self::Damaged { .. }
-            | Self::Version { .. }
-            | Self::Fenced { .. } => false,
-        }
-    }
+    Fenced { topic: String, reason: Diagnosis },
 }
 
 impl From<DeliveryError> for KafkaStoreError {
@@ -198,7 +193,7 @@ impl KafkaStore {
         // Without a producer there is nothing to write: the sink has saved the checkpoint already.
         if let Some(own) = self.own.clone() {
             let record = PositionRecord::new(&document).map_err(|error| KafkaStoreError::Unavailable {
-                reason: format!("cannot save checkpoint: {error}"),
+                reason: diagnosis!("cannot save checkpoint: {error}"),
             })?;
             let topic = self.topic.name.clone();
             run_blocking(move || own.save(&topic, &record.key, Some(&record.value))).await?;
@@ -302,7 +297,7 @@ impl StoreProducer {
             Some(writer) => writer.save(key, value),
             None => Err(KafkaStoreError::Fenced {
                 topic: topic.to_owned(),
-                reason: "the checkpoint was not loaded".to_owned(),
+                reason: "the checkpoint was not loaded".into(),
             }),
         }
     }
@@ -356,7 +351,7 @@ async fn run_blocking<T: Send + 'static>(
     let done = tokio::task::spawn_blocking(work).await;
     done.unwrap_or_else(|panic| {
         Err(KafkaStoreError::Unavailable {
-            reason: panic.to_string(),
+            reason: panic.to_string().into(),
         })
     })
 }

@@ -29,6 +29,7 @@ use tailpost_clients::kafka::provider::KafkaProvider;
 use tailpost_clients::kafka::remedies::{advice_for_rejection, explain_client_error};
 use tailpost_clients::kafka::wanted_security::explain_missing_answer;
 use tailpost_config as config;
+use tailpost_core::report::diagnosis;
 
 use super::KafkaStoreError;
 use super::record::PARTITION;
@@ -295,7 +296,7 @@ impl OffsetRange {
             }
         }
         Err(KafkaStoreError::Unavailable {
-            reason: format!(
+            reason: diagnosis!(
                 "cannot read checkpoint topic `{topic}`: timed out after {} s",
                 NEXT_RECORD_TIMEOUT.as_secs()
             ),
@@ -335,9 +336,8 @@ fn store_error_from_code(kafka: &config::KafkaConfig, topic: &str, code: RDKafka
             topic: topic.to_owned(),
         },
         Code::TopicAuthorizationFailed => KafkaStoreError::Refused {
-            text: format!(
-                "cannot read checkpoint topic `{topic}`: {code}. Remedy: allow the user to read it (ACL READ)"
-            ),
+            text: diagnosis!("cannot read checkpoint topic `{topic}`: {code}")
+                .with_remedy("allow the user to read it (ACL READ)"),
         },
         code => match advice_for_rejection(
             code,
@@ -345,10 +345,10 @@ fn store_error_from_code(kafka: &config::KafkaConfig, topic: &str, code: RDKafka
             KafkaProvider::from_addresses(&kafka.brokers),
         ) {
             Some(remedy) => KafkaStoreError::Refused {
-                text: format!("cannot read checkpoint topic `{topic}`: {code}. Remedy: {remedy}"),
+                text: diagnosis!("cannot read checkpoint topic `{topic}`: {code}").with_remedy(remedy),
             },
             None => KafkaStoreError::Unavailable {
-                reason: format!("cannot read checkpoint topic `{topic}`: {code}"),
+                reason: diagnosis!("cannot read checkpoint topic `{topic}`: {code}"),
             },
         },
     }

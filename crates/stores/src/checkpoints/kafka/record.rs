@@ -56,6 +56,7 @@ pub(super) fn decode_document(topic: &str, key: &str, value: &[u8]) -> Result<Do
 #[cfg(test)]
 mod tests {
     use tailpost_core::position::{Lsn, Position, PostgresPosition};
+    use tailpost_core::report::Failure;
 
     use super::*;
 
@@ -85,7 +86,8 @@ mod tests {
     #[test]
     fn a_checkpoint_that_is_truncated_of_another_key_or_of_a_newer_version_is_refused() {
         let record = PositionRecord::new(&Document::new("orders", "pg1", &at(5))).unwrap();
-        let refusal = |key: &str, value: &[u8]| decode_document("positions", key, value).unwrap_err().to_string();
+        let refusal =
+            |key: &str, value: &[u8]| decode_document("positions", key, value).unwrap_err().diagnosis().line();
         for length in 0..record.value.len() {
             let text = refusal(&record.key, &record.value[..length]);
             assert!(

@@ -21,6 +21,7 @@ use tailpost_clients::kafka::transaction::{
     TransactionError, TransactionErrorKind, abort, begin, commit_transaction, flush, init, retry_until_outcome_known,
 };
 use tailpost_config as config;
+use tailpost_core::report::{Diagnosis, diagnosis};
 
 use super::KafkaStoreError;
 use super::record::PARTITION;
@@ -54,7 +55,7 @@ enum PendingWrite {
 /// Remembers a refused connection, which librdkafka reports by callback and not as the result of a call.
 struct CheckpointContext {
     asking: BootstrapState,
-    refusal: Mutex<Option<String>>,
+    refusal: Mutex<Option<Diagnosis>>,
 }
 
 impl ClientContext for CheckpointContext {
@@ -197,7 +198,7 @@ impl PositionWriter {
         retry_until_outcome_known(&AtomicBool::new(false), Some(time_limit), make, |_, _| {})
     }
 
-    fn refusal_reason(&self) -> Option<String> {
+    fn refusal_reason(&self) -> Option<Diagnosis> {
         let refusal = &self.producer.context().refusal;
         refusal.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
@@ -210,7 +211,7 @@ impl PositionWriter {
         if let Some(remedy) =
             advice_for_rejection(*code, &self.transactional_id, self.producer.context().asking.provider())
         {
-            let text = format!("cannot {action} to topic `{}`: {reason}. Remedy: {remedy}", self.topic);
+            let text = diagnosis!("cannot {action} to topic `{}`: {reason}", self.topic).with_remedy(remedy);
             if self.producer.client().fatal_error().is_some() {
                 return KafkaStoreError::Unusable { text };
             }
@@ -224,10 +225,8 @@ impl PositionWriter {
         }
         match (kind, code) {
             (_, RDKafkaErrorCode::MessageSizeTooLarge) => KafkaStoreError::Refused {
-                text: format!(
-                    "cannot {action} to topic `{}`: {reason}. Remedy: raise max.message.bytes of the topic",
-                    self.topic
-                ),
+                text: diagnosis!("cannot {action} to topic `{}`: {reason}", self.topic)
+                    .with_remedy("raise max.message.bytes of the topic"),
             },
             // Treat an unusable producer as fenced. A new producer would fence other instances, which only `claim` may
             // do.
@@ -235,9 +234,9 @@ impl PositionWriter {
                 topic: self.topic.clone(),
                 reason: reason.clone(),
             },
-            _ if action == SAVE && self.producer.certificates.have_changed() => KafkaStoreError::Unusable {
-                text: RENEWED.to_owned(),
-            },
+            _ if action == SAVE && self.producer.certificates.have_changed() => {
+                KafkaStoreError::Unusable { text: RENEWED.into() }
+            }
             (TransactionErrorKind::Unfinished | TransactionErrorKind::Abortable, _) => {
                 self.diagnose_unavailable(action, error)
             }
@@ -254,13 +253,14 @@ impl PositionWriter {
                     let admin = KafkaAdmin::new(&self.kafka).ok();
                     let shortage = admin.and_then(|admin| explain_replica_shortage(&admin, &self.topic));
                     shortage.unwrap_or_else(|| {
-                        format!(
+                        diagnosis!(
                             "cannot {action} to topic `{}`: Kafka has not completed the request in time ({})",
-                            self.topic, error.code
+                            self.topic,
+                            error.code
                         )
                     })
                 } else {
-                    format!("cannot {action} to topic `{}`: {}", self.topic, error.reason)
+                    diagnosis!("cannot {action} to topic `{}`: {}", self.topic, error.reason)
                 }
             } else {
                 server_timeout_message(asking.brokers())

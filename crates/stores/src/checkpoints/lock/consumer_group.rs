@@ -11,6 +11,7 @@ use tailpost_clients::kafka::consumer::{QuietTopicContext, create_consumer_with_
 use tailpost_clients::kafka::remedies::explain_client_error;
 use tailpost_config::{CheckpointTopic, KafkaConfig};
 use tailpost_core::delivery::DeliveryError;
+use tailpost_core::report::diagnosis;
 use tokio_util::sync::CancellationToken;
 
 use super::{LOCK_IDLE_TIMEOUT, LockState, StateSender};
@@ -73,9 +74,9 @@ pub(super) fn hold(
             }
             _ => continue,
         };
-        return Err(DeliveryError::refused(format!(
-            "Kafka does not let tailpost join the consumer group `{group}`. Remedy: {remedy}"
-        )));
+        return Err(DeliveryError::refused(
+            diagnosis!("Kafka does not let tailpost join the consumer group `{group}`").with_remedy(remedy),
+        ));
     }
     Ok(())
 }

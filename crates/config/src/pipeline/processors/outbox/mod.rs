@@ -15,6 +15,7 @@ pub use debezium::{
 pub use field_source::{FieldForm, FieldSource, HeadersSource, KeyRule};
 pub use headers::{AdditionalHeader, HeaderNames, IdempotencyConfig, IdempotencyKey};
 use jiff::tz::TimeZone;
+use tailpost_core::report::diagnosis;
 use tailpost_core::time::time_format::TimeFormat;
 pub use topic::TopicRule;
 
@@ -206,8 +207,8 @@ fn warn_of_deltaforge_header(reader: &mut ConfigReader<'_>, whole: &ConfigField<
     if reader.is_deltaforge_file() && !fixed.chain(additional).any(|name| name == "df-source-kind") {
         reader.add_warning(
             whole,
-            "unlike DeltaForge, tailpost sends no header `df-source-kind`. Remedy: to keep it, add \
-             `fixed_headers: {df-source-kind: outbox}`",
+            diagnosis!("unlike DeltaForge, tailpost sends no header `df-source-kind`")
+                .with_remedy("to keep it, add `fixed_headers: {df-source-kind: outbox}`"),
         );
     }
 }

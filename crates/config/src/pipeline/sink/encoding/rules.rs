@@ -1,6 +1,7 @@
 //! Checks a sink's encodings against its other keys, the source and the processors.
 
 use tailpost_core::record::encoded::RecordPart;
+use tailpost_core::report::{Diagnosis, diagnosis};
 
 use super::{EncodingConfig, EncodingInput, SinkEncoding};
 use crate::pipeline::sink::ParsedSink;
@@ -136,7 +137,7 @@ fn describe_likely_mistake(
     part: RecordPart,
     config: &EncodingConfig,
     outbox: &OutboxConfig,
-) -> Option<&'static str> {
+) -> Option<Diagnosis> {
     let same_for_aggregate = [
         EncodingConfig::TOPIC,
         "aggregate_type",
@@ -152,18 +153,23 @@ fn describe_likely_mistake(
         && !matches!(sink.payload_source(), SinkPayloadSource::Template(_));
     match part {
         RecordPart::Key if fields.any(|name| !same_for_aggregate.contains(&name.as_str())) => Some(
-            "the schema's id is part of the key: if two events of one aggregate choose different schemas, they can reach \
-             different partitions and lose their order",
+            "the schema's id is part of the key: if two events of one aggregate choose different schemas, \
+             they can reach different partitions and lose their order"
+                .into(),
         ),
-        RecordPart::Key if outbox.key_as == KeyEncoding::Json && config.input == EncodingInput::Text => {
-            Some("the quotes of `key_as: json` become part of the encoded key: remove `key_as`, or set `input: json`")
-        }
-        RecordPart::Value if config.follows_deltaforge => {
-            Some("tailpost infers no schema from events: it uses the envelope's schema that the subject already has")
-        }
+        RecordPart::Key if outbox.key_as == KeyEncoding::Json && config.input == EncodingInput::Text => Some(
+            diagnosis!("the quotes of `key_as: json` become part of the encoded key")
+                .with_remedy("remove `key_as`, or set `input: json`"),
+        ),
+        RecordPart::Value if config.follows_deltaforge => Some(
+            "tailpost infers no schema from events: it uses the envelope's schema that the subject \
+                 already has"
+                .into(),
+        ),
         RecordPart::Value if has_native_envelope => Some(
-            "the schema must describe the whole envelope; set `raw_payload: true` in the outbox processor to encode only \
-             the payload",
+            "the schema must describe the whole envelope; set `raw_payload: true` in the outbox processor to \
+             encode only the payload"
+                .into(),
         ),
         RecordPart::Key | RecordPart::Value => None,
     }

@@ -154,13 +154,13 @@ impl World {
 pub(super) fn aborted(reason: &str) -> SinkError {
     SinkError::Kafka(KafkaSinkError::Transaction {
         action: "commit",
-        reason: reason.to_owned(),
+        reason: reason.to_owned().into(),
     })
 }
 
 fn fenced() -> SinkError {
     SinkError::Kafka(KafkaSinkError::Fenced {
         transactional_id: "x".to_owned(),
-        reason: "simulated".to_owned(),
+        reason: "simulated".into(),
     })
 }

@@ -3,12 +3,18 @@
 //! Each process has its own runtime with a paused clock, which advances only to the world's next event. So the driver
 //! can drop a whole process at any step, like SIGKILL, or suspend it for a while, like SIGSTOP.
 
+use super::log::Kind;
+use super::parts::{Place, SimulatedParts};
+use super::rules::policy;
+use super::scenario::Scenario;
+use super::world::{Action, Event, Millis, ProcessId, ProcessState, Shared, World};
+use crate::supervisor::pipeline_sink::PipelineSink;
+use crate::supervisor::{PipelineError, Supervisor};
 use std::sync::Arc;
 use std::time::Duration;
-
 use tailpost_config::{ErrorPolicies, ErrorPolicy};
 use tailpost_core::delivery::DeliveryErrorKind;
-use tailpost_core::report::error_text::error_chain;
+use tailpost_core::report::Failure as _;
 use tailpost_core::status::PipelineStatus;
 use tailpost_sink::SinkError;
 use tailpost_source::RecoveryOverride;
@@ -17,14 +23,6 @@ use tokio::runtime::{Builder, Runtime};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, advance, sleep_until};
 use tokio_util::sync::CancellationToken;
-
-use super::log::Kind;
-use super::parts::{Place, SimulatedParts};
-use super::rules::policy;
-use super::scenario::Scenario;
-use super::world::{Action, Event, Millis, ProcessId, ProcessState, Shared, World};
-use crate::supervisor::pipeline_sink::PipelineSink;
-use crate::supervisor::{PipelineError, Supervisor};
 
 /// Longest time between two checks of the rules.
 const LOOK: Millis = 250;
@@ -273,15 +271,18 @@ impl Driver {
             world.now = self.now;
             match &ended {
                 Ok(()) => world.note(format_args!("host {host}: the process ended")),
-                Err(error) => world.note(format_args!("host {host}: the process ended: {}", error_chain(error))),
+                Err(error) => world.note(format_args!(
+                    "host {host}: the process ended: {}",
+                    error.diagnosis().line()
+                )),
             }
         }
         match ended {
             Ok(()) if process.stopping => {}
             Ok(()) => return Err("a process ended that nobody asked to".to_owned()),
-            Err(PipelineError::Halted(halt)) => self.mend(process.id, &halt.to_string())?,
+            Err(PipelineError::Halted(halt)) => self.mend(process.id, &halt.diagnosis().line())?,
             Err(error) if self.is_excused(process, &error) => {}
-            Err(error) => return Err(format!("a process gave up: {}", error_chain(&error))),
+            Err(error) => return Err(format!("a process gave up: {}", error.diagnosis().line())),
         }
         self.restart(host);
         Ok(())

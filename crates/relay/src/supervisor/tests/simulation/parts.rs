@@ -152,7 +152,7 @@ impl CheckpointStore for SimulatedStore {
                 world.note(format_args!("the save is fenced"));
                 return Err(CheckpointError::Kafka(KafkaStoreError::Fenced {
                     topic: "c".to_owned(),
-                    reason: "simulated".to_owned(),
+                    reason: "simulated".into(),
                 }));
             }
             world.make_saved(position);
@@ -185,7 +185,11 @@ impl SimulatedSink {
             if world.fault(|odds| odds.load) {
                 let reason = "simulated".to_owned();
                 let action = "claim";
-                return Err(KafkaSinkError::Transaction { action, reason }.into());
+                return Err(KafkaSinkError::Transaction {
+                    action,
+                    reason: reason.into(),
+                }
+                .into());
             }
             world.claim(self.producer);
         }

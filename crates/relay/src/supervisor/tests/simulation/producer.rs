@@ -72,7 +72,7 @@ impl Broker {
         }
         if producer.broken {
             let reason = "broken".to_owned();
-            return Some(Err(KafkaSinkError::Fatal { reason }.into()));
+            return Some(Err(KafkaSinkError::Fatal { reason: reason.into() }.into()));
         }
         (!producer.waiting).then_some(Ok(()))
     }

@@ -1,0 +1,23 @@
+//! Reads facts from the error text of a dead letter whose context lacks them, because an earlier version stored it.
+//!
+//! Only this module reads tailpost's own sentences. The phrases are those of the earlier versions, so they never change.
+
+use crate::dead_letter::context::RefusalKind;
+
+pub(super) fn refusal_kind(stored_error: &str) -> RefusalKind {
+    if stored_error.contains("the row does not fit `layout: ") && !stored_error.contains("cannot be read") {
+        RefusalKind::LayoutMismatch
+    } else if stored_error.contains("after masking by the processor") {
+        RefusalKind::AfterMask
+    } else {
+        RefusalKind::Other
+    }
+}
+
+pub(super) fn is_outbox_event(stored_error: &str) -> bool {
+    stored_error.starts_with("outbox ")
+}
+
+pub(super) fn has_failed_mask(stored_error: &str) -> bool {
+    stored_error.contains("` cannot be masked: ")
+}
