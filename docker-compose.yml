@@ -20,7 +20,7 @@ services:
       POSTGRES_PASSWORD: postgres-pw
     ports: ["127.0.0.1:${POSTGRES_PORT:-5432}:5432"]
     volumes:
-      # These scripts run in this order if the data folder is empty. The tests' private servers also use the first script.
+      # These scripts run in this order if the data directory is empty. The tests' private servers also use the first script.
       - ./tools/servers/postgres-init.sql:/docker-entrypoint-initdb.d/10-roles.sql:ro
       - ./examples/orders-postgres/compose.sql:/docker-entrypoint-initdb.d/20-example.sql:ro
       - ./examples/orders-postgres:/example:ro

@@ -1,4 +1,5 @@
-//! Tests against real servers. All are in one test binary, with a folder for each subject and a module for each behaviour.
+//! Tests against real servers. All are in one test binary, with a directory for each subject and a module for each
+//! behaviour.
 //!
 //! `make test` starts the servers and runs each test without `#[ignore]`: each guarantee and main path. `make test-all` adds
 //! the ignored tests: corner cases, the other databases, and the long tests. Nothing else chooses between the two.

@@ -48,8 +48,8 @@ groups:
         expr: tailpost_cleanup_kept_rows > 0
         labels: {severity: warning}
         annotations:
-          summary: "The clean-up of pipeline {{ $labels.pipeline }} keeps rows that may not have been delivered"
-          description: "tailpost status names the tables. tailpost replay --kept sends the rows that the target lacks, and the clean-up then deletes them."
+          summary: "The cleanup of pipeline {{ $labels.pipeline }} keeps rows that may not have been delivered"
+          description: "tailpost status names the tables. tailpost replay --kept sends the rows that the target lacks, and the cleanup then deletes them."
       - alert: TailpostRefilled
         expr: time() - tailpost_last_refill_timestamp_seconds < 86400
         labels: {severity: warning}

@@ -1,4 +1,4 @@
-//! `tailpost cleanup`: counts or deletes the old outbox rows that the pipeline's clean-up keeps.
+//! `tailpost cleanup`: counts or deletes the old outbox rows that the pipeline's cleanup keeps.
 
 use super::shared::output::{print_and_report_write_error, print_json};
 use super::shared::pipeline_choice::OnePipelineArguments;
@@ -119,7 +119,7 @@ impl CleanupArguments {
         let counts = manual_cleanup.count_rows_not_marked_delivered().await?;
         for (table, rows) in &counts {
             self.print_unless_json(format!(
-                "{table}: {rows} {have} no note of {their} delivery\n",
+                "{table}: {rows} {have} no record of {their} delivery\n",
                 rows = count_of(rows, "old rows"),
                 have = agree(rows, "has", "have"),
                 their = agree(rows, "its", "their")

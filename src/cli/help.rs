@@ -46,7 +46,8 @@ pub(super) fn group_commands_by_task(program: Command) -> Command {
     }
     // Clap wraps `before_help` to the terminal, but not the template's own text.
     let template = format!(
-        "{{about}}\n\n{{usage-heading}} {{usage}}\n\n{{before-help}}{heading}Options:{heading:#}\n{{options}}{{after-help}}"
+        "{{about}}\n\n{{usage-heading}} {{usage}}\n\n{{before-help}}{heading}Options:{heading:#}\n\
+         {{options}}{{after-help}}"
     );
     program
         .before_help(overview.trim_end().to_owned())

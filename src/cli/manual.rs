@@ -11,7 +11,7 @@ use super::Arguments;
 
 #[derive(Debug, Args)]
 pub(super) struct ManualArguments {
-    /// The folder for the pages, such as /usr/local/share/man/man1. It is created if it is missing.
+    /// The directory for the pages, such as /usr/local/share/man/man1. It is created if it is missing.
     folder: PathBuf,
 }
 

@@ -86,7 +86,7 @@ enum Command {
              failed; 2 a file is invalid, or cannot be updated."
     )]
     Test(test::TestArguments),
-    /// Try the servers and rights that pipelines need, and show how to fix each problem.
+    /// Try the servers and privileges that pipelines need, and show how to fix each problem.
     #[command(
         after_help = "Example:\n  tailpost check pipelines/orders-postgres.yaml\n\nExit codes: 0 the pipelines can run; 1 a \
              check failed; 2 the configuration is invalid."
@@ -147,9 +147,9 @@ enum Command {
     /// With --follow, compare them with the records of a running Debezium. The command changes nothing.
     #[command(after_help = verify::EXAMPLE)]
     Verify(verify::VerifyArguments),
-    /// Count or delete the old outbox rows that the clean-up has left.
+    /// Count or delete the old outbox rows that the cleanup has left.
     ///
-    /// The clean-up leaves a row if nothing shows its delivery.
+    /// The cleanup leaves a row if nothing shows its delivery.
     #[command(
         after_help = "Example:\n  tailpost cleanup orders.yaml\n  tailpost cleanup orders.yaml --yes\n\nExit codes: 0 \
              done; 1 the command failed, or some rows were not deleted; 2 the options or the file are invalid."
@@ -185,7 +185,7 @@ enum Command {
              deletes its files when it ends."
     )]
     Demo(demo::DemoArguments),
-    /// Write the man pages of all commands into a folder.
+    /// Write the man pages of all commands into a directory.
     #[command(after_help = "Example:\n  tailpost manual /usr/local/share/man/man1")]
     Manual(manual::ManualArguments),
     /// Print the script with which a shell completes commands and options.
@@ -200,7 +200,7 @@ enum Command {
 /// Parses the command line, runs the command, and returns its exit code. The process must have no other thread yet.
 pub fn main() -> ExitCode {
     // If librdkafka started OpenSSL, OpenSSL would free its state at exit. A Kafka thread that is still in a handshake then
-    // crashes the process or makes it hang. Started from here, OpenSSL registers no such clean-up.
+    // crashes the process or makes it hang. Started from here, OpenSSL registers no such cleanup.
     openssl::init();
     let arguments = match parse_arguments() {
         Ok(arguments) => arguments,

@@ -8,7 +8,7 @@ use tempfile::TempDir;
 
 use super::tree::ROOT;
 
-/// An ordinary user's machine. Its folder is the whole `PATH`, and also cargo's target folder.
+/// An ordinary user's machine. Its directory is the whole `PATH`, and also cargo's target directory.
 struct ImitatedMachine(TempDir);
 
 impl ImitatedMachine {

@@ -107,7 +107,7 @@ fn the_give_up_command_skips_an_event_for_the_one_of_two_sinks_that_refuses_it()
         .emit_all(&["1", "2"].map(|payload| Event::of(payload).key("a")))
         .unwrap();
     let position = position_of_halt(&mut relay);
-    assert!(relay.log().contains("--sink web` puts it aside"));
+    assert!(relay.log().contains("--sink web` makes it a dead letter"));
     let report = json_output(&give_up(&relay, &[&position, "--sink", "web", "--json"]), 0);
     assert_eq!(
         report["given_up"],
@@ -132,7 +132,7 @@ fn give_up_fails_without_a_checkpoint_while_the_pipeline_runs_or_with_a_wrong_st
     assert_ended(&give_up(&relay, &["0/1"]), 1, "another instance is running");
     let laptop = bed.relay(&format!("{ANY_OUTBOX}{IN_A_TOPIC}"));
     for ended in [give_up(&laptop, &["0/1"]), laptop.command(&["remove"], &["--yes"])] {
-        assert_ended(&ended, 1, "has not run with this state folder");
+        assert_ended(&ended, 1, "has not run with this state directory");
     }
 }
 

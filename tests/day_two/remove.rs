@@ -259,7 +259,7 @@ fn assert_checkpoint_and_notes_are_removed(bed: &Bed, pipeline: &str) {
     bed.app()
         .run("INSERT INTO events (id, aggregate_id, payload) VALUES ('e1', '1', '1')");
     relay.run_once();
-    assert_ended(&relay.command(&["remove"], &[]), 0, "the clean-up's notes");
+    assert_ended(&relay.command(&["remove"], &[]), 0, "the cleanup's delivery records");
     assert_eq!(json_output(&relay.command(&["cleanup"], &["--json"]), 0)["deleted"], 0);
     assert_removal_allows_a_first_start(&mut relay);
 }
@@ -402,7 +402,7 @@ fn remove_needs_accept_gap_for_kept_rows_or_an_earlier_gap_and_still_refuses_wai
     kept_rows::skip_the_log(&bed, &relay);
     kept_rows::insert(&mut bed.app(), 2..5);
     relay.run_once();
-    assert_refused_without_a_statement(&relay, "without a note of their delivery: 2");
+    assert_refused_without_a_statement(&relay, "without a delivery record: 2");
     assert_refused_without_a_statement(&relay, "an earlier gap may be unsent");
     relay.rewrite(&bed.fill(&kept_rows::pipeline(&bed, "", "")));
     bed.admin()

@@ -38,7 +38,7 @@ fn registry_keys(url: &str, refresh_interval: &str) -> String {
     format!("url: '{url}', refresh_interval: {refresh_interval}")
 }
 
-/// No refresh falls into a test, so only the clean-up can notice a change.
+/// No refresh falls into a test, so only the cleanup can notice a change.
 fn relay_with_clean_up(bed: &Bed, url: &str, encoding: &str) -> Relay {
     let spec = format!(
         "cleanup: {{after: 0s}}\n  schema_registry: {{{}}}",
@@ -147,7 +147,7 @@ fn the_clean_up_keeps_only_the_rows_whose_schema_id_was_deleted_between_two_runs
     }
     let new = register("lost", " again");
     relay.start_ready();
-    relay.wait_log("the clean-up keeps their rows");
+    relay.wait_log("the cleanup keeps their rows");
     kept_rows::wait_kept(&relay, 1);
     kept_rows::wait_rows(&bed, "events", 1);
     relay.stop();
@@ -231,7 +231,7 @@ fn the_clean_up_keeps_a_row_while_the_registry_fails_or_refuses_to_say_whether_a
     kept_rows::wait_rows(&bed, "events", 0);
     serve_versions(json!({"error_code": 40301}));
     bed.app().run("INSERT INTO events (id, payload) VALUES ('e2', '2')");
-    relay.wait_log("the clean-up keeps their rows");
+    relay.wait_log("the cleanup keeps their rows");
     kept_rows::wait_rows(&bed, "events", 1);
 }
 
@@ -411,7 +411,7 @@ fn the_clean_up_keeps_a_row_whose_schema_id_in_a_slower_optional_sink_is_lost() 
     // The sink gets the schema, but nothing confirms its id.
     serve_answers(&registry, json!({SUBJECT_A: int_schema(1)}));
     target.wait(1);
-    relay.wait_log("the clean-up keeps their rows");
+    relay.wait_log("the cleanup keeps their rows");
     kept_rows::wait_rows(&bed, "events", 1);
 }
 
@@ -543,7 +543,7 @@ fn a_damaged_or_unwritable_file_of_schema_ids_gives_one_warning_and_is_written_a
 
     let file = relay.state_dir().join(bed.fill("<name>.schema-ids"));
     fs::write(&file, "[[{").unwrap();
-    // A folder in place of the temporary file makes the write fail, even for root.
+    // A directory in place of the temporary file makes the write fail, even for root.
     let obstacle = file.with_added_extension("tmp");
     fs::create_dir(&obstacle).unwrap();
     bed.app().emit(&Event::of("1").key("a"));

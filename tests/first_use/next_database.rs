@@ -24,7 +24,7 @@ pub(super) fn psql(user: &Newcomer) -> String {
     format!("psql -v ON_ERROR_STOP=1 -d '{}'", user.admin.door.url)
 }
 
-/// Leaves `pipeline.yaml` and `setup.sql` in the user's folder.
+/// Leaves `pipeline.yaml` and `setup.sql` in the user's directory.
 fn follow_the_readme(shop: &Shop) {
     let Shop { user, .. } = shop;
     shop.write(1..=300);

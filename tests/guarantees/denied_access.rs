@@ -170,7 +170,7 @@ fn the_clean_up_uses_a_rotated_database_password_without_a_restart() {
     relay.start_ready();
     bed.admin().run("ALTER ROLE repl PASSWORD 'second'");
     let mut id = 0;
-    eventually(DEADLINE, "the clean-up is refused", || {
+    eventually(DEADLINE, "the cleanup is refused", || {
         id += 1;
         bed.admin().run(&format!("INSERT INTO outbox VALUES ({id}, '1')"));
         relay.metric("tailpost_access_denied", &[]) == 1.0

@@ -235,7 +235,7 @@ fn an_instance_fenced_once_restarts_its_sink_without_duplicates() {
     other.init_transactions(ANSWER).unwrap();
     emit(&bed, "2");
     relay.wait_published(2);
-    let line = relay.wait_log("sink is started again");
+    let line = relay.wait_log("sink is reconnecting");
     assert!(line.contains("the brokers aborted the Kafka transaction"), "{line}");
     assert_eq!(relay.count_log("standing by"), 0, "{}", relay.log());
     assert_eq!(committed(&bed), ["1", "2"]);

@@ -1,4 +1,4 @@
-//! Several machines share a folder of pipelines with `--group`. A machine is a process with its own state folder.
+//! Several machines share a directory of pipelines with `--group`. A machine is a process with its own state directory.
 
 use std::time::Instant;
 
@@ -135,7 +135,7 @@ fn three_machines_share_thirty_pipelines() {
     take_over_under_load(Db::Postgres, 30);
 }
 
-/// Prints the time of each take-over. Every second pipeline delivers exactly once.
+/// Prints the time of each takeover. Every second pipeline delivers exactly once.
 fn take_over_under_load(db: Db, count: usize) {
     const SHARE: u64 = 200;
     let _alone = heavy();

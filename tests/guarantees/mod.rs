@@ -1,6 +1,6 @@
 //! The promises of delivery: no loss, one order for each key, and one reader at a time.
 //!
-//! README.md in this folder names the tests of each guarantee in the manual.
+//! README.md in this directory names the tests of each guarantee in the manual.
 
 mod chaos;
 mod crash;

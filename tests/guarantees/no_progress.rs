@@ -210,7 +210,7 @@ fn an_idle_outbox_never_stalls(db: Db) {
     assert_eq!(tailpost(["pause", "--http", &paused.http()]).code, 0);
     let relays = [
         ("a checkpoint in a table", &in_table),
-        ("a stand-by", &stand_by),
+        ("a standby instance", &stand_by),
         ("exactly once", &exactly_once),
         ("--dev", &dev),
         ("a pause", &paused),

@@ -35,7 +35,7 @@ fn under_way(relay: &Relay, load: &Load, more: u64) {
 fn shutting_down(db: Db) -> &'static str {
     match db {
         Db::Postgres => "the server is shutting down",
-        _ => "is started again",
+        _ => "is reconnecting",
     }
 }
 
@@ -340,7 +340,7 @@ fn a_server_that_is_down_at_startup_is_retried_until_it_is_up(db: Db) {
     eventually(DEADLINE, "several tries", || {
         relay.metric("tailpost_restarts_total", &[]) >= 4.0
     });
-    assert_eq!(relay.count_log("is started again"), 1, "{}", relay.log());
+    assert_eq!(relay.count_log("is reconnecting"), 1, "{}", relay.log());
     server.up();
     relay.wait_ready();
     publish(&bed, &mut relay, 1);
@@ -361,7 +361,7 @@ fn a_frozen_database_times_out_and_delivery_resumes_when_it_recovers(db: Db) {
         Db::Postgres => "the server was silent for",
         // The lock's connection is checked more often than the stream's silence timeout, so it notices first.
         Db::Mysql | Db::Mariadb => "out was lost: the server",
-        Db::Mongodb => "is started again",
+        Db::Mongodb => "is reconnecting",
     });
     relay.wait_not_ready("waiting: ");
     frozen.thaw();

@@ -28,14 +28,14 @@ fn a_second_instance_waits_reports_the_active_one_and_takes_over_when_it_is_kill
     second.start();
     second.wait_not_ready(&named);
     assert!(second.wait_log("standing by").contains(&named));
-    // The stand-by retries each second, but logs only once.
+    // The standby instance retries each second, but logs only once.
     publish(&bed, &mut first, 2);
     bed.wait_done_to_the_end(&first);
     assert_eq!(second.count_log("standing by"), 1, "{}", second.log());
     assert_eq!(bed.reader_of(&first), Some(reading));
 
     first.sigkill();
-    // Only PostgreSQL keeps a position for its readers, and the second instance has its own state folder.
+    // Only PostgreSQL keeps a position for its readers, and the second instance has its own state directory.
     if db != Db::Postgres {
         second.wait_halted(&["has run before"]);
         let file = first.checkpoint_file();

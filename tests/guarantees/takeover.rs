@@ -1,5 +1,5 @@
-//! Two instances of one pipeline on two machines, with a shared checkpoint. The stand-by takes over when the active
-//! instance dies, is suspended or is cut off. If the old instance comes back, it damages nothing.
+//! Two instances of one pipeline on two machines, with a shared checkpoint. The standby instance takes over when the
+//! active instance dies, is suspended or is cut off. If the old instance comes back, it damages nothing.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use crate::support::relay::Relay;
 use crate::support::relay::runs::{Start, assert_saved_is_not_repeated};
 use crate::support::{Bed, DEADLINE, Db, EditText, eventually, heavy, over_each, reaches};
 
-/// The longest take-over if the server must first notice that the instance is silent, which takes 10 s.
+/// The longest takeover if the server must first notice that the instance is silent, which takes 10 s.
 const MISSED: Duration = Duration::from_secs(40);
 
 /// The longest time from the death of one instance until the other is ready. A lock in the checkpoint's store outlasts
@@ -56,7 +56,7 @@ const HALF: u64 = 1500;
 struct Trial {
     mode: Mode,
     bed: Bed,
-    /// One entry for each take-over.
+    /// One entry for each takeover.
     starts: Vec<Start>,
 }
 
@@ -84,7 +84,7 @@ impl Trial {
         self.bed.fill(&PIPELINE.edit("<more>", more))
     }
 
-    /// An instance with a state folder of its own.
+    /// An instance with a state directory of its own.
     fn instance(&self) -> Relay {
         self.bed.relay(&self.pipeline())
     }
@@ -94,7 +94,7 @@ impl Trial {
         saved.expect("the positions can be read")
     }
 
-    /// Records the saved position and the topic's end offsets at a take-over.
+    /// Records the saved position and the topic's end offsets at a takeover.
     fn note_start(&mut self) {
         let saved = self.saved();
         self.starts.push(Start::at(&self.bed, saved));
@@ -172,7 +172,7 @@ fn take_stock(trial: &Trial, load: Load) {
     trial.assert_account(&committed);
 }
 
-/// Waits until an instance reports that it is the stand-by.
+/// Waits until an instance reports that it is the standby instance.
 fn wait_stand_by(relay: &mut Relay) {
     relay.wait_not_ready("standing by: ");
 }
@@ -192,13 +192,13 @@ fn takes_over_from_one_that_was_killed(db: Db, mode: Mode) {
     load.allow(HALF);
     reaches(HALF / 3, "published", || first.published());
     assert!(!is_ready(&second));
-    assert_eq!(first.count_log("is started again"), 0, "{}", first.log());
+    assert_eq!(first.count_log("is reconnecting"), 0, "{}", first.log());
 
     first.sigkill();
     trial.note_start();
     eventually(after_a_kill(db), "the second is ready", || is_ready(&second));
     load.allow(HALF);
-    // The first instance comes back, and is now the stand-by.
+    // The first instance comes back, and is now the standby instance.
     first.start();
     wait_stand_by(&mut first);
     take_stock(&trial, load);

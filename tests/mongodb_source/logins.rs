@@ -28,7 +28,7 @@ fn the_role_read_is_enough_and_check_names_what_a_user_lacks() {
 
     for (login, text) in [
         ("nobody:secret", "give it the role `read`"),
-        ("reader:wrong", "refuses the login"),
+        ("reader:wrong", "refuses the credentials"),
     ] {
         let mut relay = as_user(login, PIPELINE);
         relay.checked(1, &[text]);

@@ -341,7 +341,7 @@ fn each_tls_version_delivers_large_rows_without_a_reconnect(db: Db) {
         for record in reader.exactly(24) {
             assert_eq!(record.value.as_ref().map(Vec::len), Some(900_002), "{version}");
         }
-        assert!(!relay.log().contains("is started again"), "{}", relay.log());
+        assert!(!relay.log().contains("is reconnecting"), "{}", relay.log());
     }
 }
 over_each!(each_tls_version_delivers_large_rows_without_a_reconnect: #[ignore] mariadb, #[ignore] mysql);
@@ -366,6 +366,6 @@ fn a_login_that_the_server_timed_out_is_retried() {
         } else {
             io::copy(&mut server, &mut client).unwrap();
         }
-        relay.wait_log("is started again");
+        relay.wait_log("is reconnecting");
     }
 }

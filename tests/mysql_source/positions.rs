@@ -233,7 +233,7 @@ fn delivery_continues_from_binlog_file_999999_to_1000000(binlog: Binlog) {
     relay.wait_ready();
     insert(&bed, 1);
     relay.wait_published(1);
-    // The next file's number is one more than the largest in the folder.
+    // The next file's number is one more than the largest in the directory.
     let stray = binlog.folder(&server).join("binlog.999998");
     server.down();
     std::fs::write(&stray, "").unwrap();

@@ -131,7 +131,7 @@ fn check_exits_0_for_a_working_pipeline_and_1_for_a_broken_one() {
     }
 }
 
-/// All paths under a folder, with their sizes.
+/// All paths under a directory, with their sizes.
 fn contents(folder: &Path) -> Vec<(PathBuf, u64)> {
     let mut found = Vec::new();
     let mut folders = vec![folder.to_owned()];
@@ -167,7 +167,7 @@ fn check_reports_whether_each_output_path_is_writable_and_creates_no_file() {
     let state = relay.state_dir();
     let places = [
         (format!("file {}", lines.display()), ""),
-        (format!("state folder {}", state.display()), ""),
+        (format!("state directory {}", state.display()), ""),
         (
             format!(
                 "sequence numbers {}",
@@ -207,7 +207,7 @@ fn check_reports_whether_each_output_path_is_writable_and_creates_no_file() {
             .trim_start()
             .to_owned()
     };
-    // This is the only folder that the relay does not create.
+    // This is the only directory that the relay does not create.
     let said = check(1);
     assert!(line_of(&said, &places[0].0).starts_with("FAIL  file "), "{said}");
     fs::create_dir(lines.parent().unwrap()).unwrap();
@@ -233,7 +233,7 @@ fn check_reports_whether_each_output_path_is_writable_and_creates_no_file() {
     fs::write(&state, "").unwrap();
     let said = check(1);
     let none = format!(
-        "`{}` is not a folder, expected a folder. Remedy: correct ",
+        "`{}` is not a directory, expected a directory. Remedy: correct ",
         state.display()
     );
     for (subject, key) in &places[2..] {

@@ -109,7 +109,7 @@ fn data_folder(server: &OwnServer) -> PathBuf {
     std::fs::read_link(format!("/proc/{}/cwd", server.pids().unwrap()[0])).unwrap()
 }
 
-/// Runs a script as the owner of a server's data, in the folder above.
+/// Runs a script as the owner of a server's data, in the directory above.
 fn shell(data: &Path, script: &str) {
     let owner = std::fs::metadata(data).unwrap();
     let mut command = Command::new("bash");

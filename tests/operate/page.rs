@@ -269,7 +269,7 @@ fn a_hundred_pipelines_fit_on_one_screen_and_the_stuck_one_comes_first() {
     let sound = Target::new(|_, _| Answer::Status(200));
     let broken = Target::new(|_, _| Answer::Status(500));
     let mut relay = bed.relay(&pipeline(&bed, "shipping-eu", &broken));
-    let others = tempfile::tempdir().expect("a folder");
+    let others = tempfile::tempdir().expect("a directory");
     for number in 1..100 {
         let name = format!("orders-{number:02}");
         fs::write(

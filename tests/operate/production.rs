@@ -25,7 +25,7 @@ pub(super) fn code_blocks<const COUNT: usize>(page: &str, language: &str, bed: &
     blocks.try_into().expect("a test for each block")
 }
 
-/// Runs commands on the relay's file, state folder and port, and returns their output. Each must succeed.
+/// Runs commands on the relay's file, state directory and port, and returns their output. Each must succeed.
 pub(super) fn run_script(script: &str, relay: &Relay) -> String {
     let script = script
         .edit("orders.yaml", "pipeline.yaml")
@@ -36,7 +36,7 @@ pub(super) fn run_script(script: &str, relay: &Relay) -> String {
     let output = Command::new("sh")
         .args(["-exc", &script])
         .arg(program())
-        .current_dir(relay.pipeline_file().parent().expect("a folder"))
+        .current_dir(relay.pipeline_file().parent().expect("a directory"))
         .output()
         .expect("run a shell");
     let said = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();

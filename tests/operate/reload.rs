@@ -21,7 +21,8 @@ spec:
   sinks: [{type: http, config: {id: target, url: 'URL', halt_on: [404]}}]
 ";
 
-/// A process that runs a folder of pipelines. All read one MySQL outbox, and each sends to its own path of one target.
+/// A process that runs a directory of pipelines. All read one MySQL outbox, and each sends to its own path of one
+/// target.
 struct Folder {
     relay: Relay,
     target: Target,

@@ -59,7 +59,8 @@ fn is_for_a_stopped_one(command: &str) -> bool {
         .any(|begin| command.starts_with(begin))
 }
 
-/// Adapts a command to this relay: the pipeline's name, its address, its state folder, and GTIDs that its server has.
+/// Adapts a command to this relay: the pipeline's name, its address, its state directory, and GTIDs that its server
+/// has.
 fn fitted(command: &str, bed: &MysqlBed, relay: &Relay) -> String {
     let words = command.split(' ').map(|word| match word {
         "orders" => bed.name.clone(),
@@ -78,14 +79,14 @@ fn fitted(command: &str, bed: &MysqlBed, relay: &Relay) -> String {
     fitted.join(" ")
 }
 
-/// Runs a command in a shell, in the folder of the pipeline file. The command must succeed.
+/// Runs a command in a shell, in the directory of the pipeline file. The command must succeed.
 fn run(command: &str, relay: &Relay) -> String {
     let binary = std::path::Path::new(env!("CARGO_BIN_EXE_tailpost"));
     let path = std::env::var("PATH").unwrap_or_default();
-    let folder = binary.parent().expect("a folder").display();
+    let folder = binary.parent().expect("a directory").display();
     let output = Command::new("sh")
         .args(["-c", command])
-        .current_dir(relay.pipeline_file().parent().expect("a folder"))
+        .current_dir(relay.pipeline_file().parent().expect("a directory"))
         .env("PATH", format!("{folder}:{path}"))
         .env_remove("TAILPOST_LOG")
         .output()

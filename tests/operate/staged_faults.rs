@@ -270,7 +270,7 @@ fn a_poison_message_is_reported_with_a_remedy() {
 #[ignore = "make test-all"]
 fn a_full_disk_of_a_file_sink_is_reported_with_a_remedy() {
     let bed = Bed::new(Db::Postgres);
-    let folder = tempfile::tempdir().expect("a folder");
+    let folder = tempfile::tempdir().expect("a directory");
     let path = folder.path().join("events.jsonl");
     symlink("/dev/full", &path).expect("a full disk");
     let path = path.to_str().expect("a path of text");
@@ -299,7 +299,7 @@ fn a_full_disk_of_the_state_folder_is_reported_with_a_remedy() {
     let mut relay = bed.relay(&to(KAFKA));
     // The temporary file that a save writes and then renames.
     let begun = relay.checkpoint_file().with_extension("json.new");
-    fs::create_dir_all(relay.state_dir()).expect("the state folder");
+    fs::create_dir_all(relay.state_dir()).expect("the state directory");
     symlink("/dev/full", &begun).expect("a full disk");
     relay.expect_error("the checkpoint cannot be saved");
     relay.start();
@@ -307,7 +307,7 @@ fn a_full_disk_of_the_state_folder_is_reported_with_a_remedy() {
     let words = Words {
         object: &format!("save checkpoint `{}`", relay.checkpoint_file().display()),
         found: "No space left on device",
-        expected: "expected a writable folder",
+        expected: "expected a writable directory",
         remedy: "make room on its disk",
     };
     words.are_told(&mut relay, &bed.name, true);
@@ -372,9 +372,9 @@ fn a_slow_target_is_reported_with_a_remedy() {
 #[ignore = "make test-all"]
 fn a_payload_that_breaks_its_schema_is_reported_with_a_remedy() {
     let bed = Bed::new(Db::Postgres);
-    let folder = tempfile::tempdir().expect("a folder");
+    let folder = tempfile::tempdir().expect("a directory");
     let schemas = folder.path().join("schemas");
-    fs::create_dir_all(schemas.join("paid")).expect("a folder of schemas");
+    fs::create_dir_all(schemas.join("paid")).expect("a directory of schemas");
     let schema = r#"{"properties": {"amount": {"type": "number", "exclusiveMinimum": 0}}}"#;
     fs::write(schemas.join("paid/1.json"), schema).expect("a schema");
     let validate = format!(

@@ -152,7 +152,7 @@ fn tail_works_before_the_first_start_and_leaves_nothing_behind(db: Db) {
     assert!(is_empty("pg_publication"));
     let log = fs::read_to_string(relay.state_dir().with_file_name("tail.log")).unwrap();
     assert!(!log.contains("no saved checkpoint"), "{log}");
-    assert!(!relay.state_dir().exists() || fs::read_dir(relay.state_dir()).expect("a folder").next().is_none());
+    assert!(!relay.state_dir().exists() || fs::read_dir(relay.state_dir()).expect("a directory").next().is_none());
 }
 
 #[test]

@@ -9,7 +9,7 @@ use crate::support::{ANY_OUTBOX, Bed, DEADLINE, Db, EditText, Event, eventually,
 #[ignore = "make test-all"]
 fn a_broker_that_wants_a_login_or_tls_is_not_called_dead() {
     for (listener, wanted) in [
-        ("SASL", "wants a SASL login"),
+        ("SASL", "wants SASL authentication"),
         ("SSL", "wants TLS"),
         ("SASL_SSL", "wants TLS"),
     ] {
@@ -42,7 +42,7 @@ fn a_checkpoint_in_kafka_names_the_wanted_login_too() {
     let file = ANY_OUTBOX.edit("<brokers>", &variable("TAILPOST_TEST_KAFKA_SASL"));
     let mut relay = bed.relay(&(file + kept_rows::IN_A_TOPIC));
     relay.start();
-    relay.wait_not_ready("wants a SASL login");
+    relay.wait_not_ready("wants SASL authentication");
 }
 
 #[test]

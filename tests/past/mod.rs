@@ -1,4 +1,4 @@
-//! The features that read tables or earlier log: backfill, replay, verify and clean-up.
+//! The features that read tables or earlier log: backfill, replay, verify and cleanup.
 
 mod backfill;
 mod cleanup;

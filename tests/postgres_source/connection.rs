@@ -196,7 +196,7 @@ fn the_next_host_in_the_dsn_is_tried_when_one_is_down() {
     relay.wait_ready();
     door.bed.app().emit("outbox", &message("Way", "1", "Taken", "{}"));
     relay.wait_published(1);
-    assert!(!relay.log().contains("is started again"), "{}", relay.log());
+    assert!(!relay.log().contains("is reconnecting"), "{}", relay.log());
     assert_eq!(relay.read_state_table("postgres", &format!("dsn: '{dsn}'")).code, 0);
 }
 
@@ -358,7 +358,7 @@ fn connecting_is_retried_while_the_server_cannot_fork_a_backend() {
         let mut relay = door.relay(&format!("host=127.0.0.1 user=repl password=repl-pw sslmode={mode}"));
         relay.start();
         eventually(DEADLINE, "a failed attempt", || {
-            relay.count_log("is started again") > 0 || !relay.runs()
+            relay.count_log("is reconnecting") > 0 || !relay.runs()
         });
         limit_processes(4000);
         relay.wait_ready();

@@ -252,9 +252,9 @@ fn operations_missing_from_a_publication_are_reported_with_the_sql_to_add_them()
     );
     bed.admin().batch_execute(&publish).unwrap();
     let mut relay = bed.ordinary("public.t");
-    relay.checked(0, &["update, delete, truncate of ordinary tables never arrive"]);
+    relay.checked(0, &["update, delete, truncate of captured tables never arrive"]);
     relay.start();
-    let warning = relay.wait_log("of ordinary tables never arrive");
+    let warning = relay.wait_log("of captured tables never arrive");
     assert!(warning.contains("WARN"), "{warning}");
     relay.wait_ready();
     let (_, statement) = warning.split_once("ALTER PUBLICATION").unwrap();

@@ -1,4 +1,4 @@
-//! The keys of ordinary tables' rows, where the replica identity is not the primary key.
+//! The keys of captured tables' rows, where the replica identity is not the primary key.
 
 use serde_json::{Value, json};
 

@@ -1,4 +1,4 @@
-//! Rows of ordinary tables in the native envelope, each cell as the server prints it.
+//! Rows of captured tables in the native envelope, each cell as the server prints it.
 
 use std::collections::BTreeMap;
 

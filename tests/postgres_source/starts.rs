@@ -35,7 +35,7 @@ fn the_start_is_retried_while_the_server_is_out_of_resources() {
     bed.admin().batch_execute(exhaust).unwrap();
     let mut relay = bed.relay(OUTBOX);
     relay.start();
-    assert!(relay.wait_log("53000").contains("is started again"), "{}", relay.log());
+    assert!(relay.wait_log("53000").contains("is reconnecting"), "{}", relay.log());
     bed.admin().batch_execute("DROP EVENT TRIGGER exhausted").unwrap();
     relay.wait_ready();
 }

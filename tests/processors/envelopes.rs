@@ -1,4 +1,4 @@
-//! Debezium's envelope and CloudEvents, for changes of ordinary tables and for outbox payloads. Every reader of the log
+//! Debezium's envelope and CloudEvents, for changes of captured tables and for outbox payloads. Every reader of the log
 //! produces the same bytes.
 
 use serde_json::{Value, json};
@@ -90,7 +90,7 @@ fn parsed(record: &Record) -> Value {
     serde_json::from_str(record.value_text().expect("a value")).expect("JSON")
 }
 
-/// The schema or database of the ordinary tables.
+/// The schema or database of the captured tables.
 fn schema(bed: &Bed) -> String {
     bed.fill("<schema>")
 }

@@ -1,4 +1,4 @@
-//! Which changes of ordinary tables pass a filter, and where they are sent.
+//! Which changes of captured tables pass a filter, and where they are sent.
 
 use crate::support::kafka::Record;
 use crate::support::relay::Relay;

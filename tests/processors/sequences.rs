@@ -53,7 +53,8 @@ fn an_out_of_sequence_number_is_counted_and_handled_by_its_policy(db: Db) {
     assert_eq!(relay.dead_lettered("schema_validation_failed"), 1);
     let mut dead = bed.kafka.reader(&[format!("{}.dead", bed.name)]);
     let error = dead.exactly(1)[0].header("tailpost-dlq-error").unwrap().to_owned();
-    let expected = "the sequence number `payload.n` is 8, which is a repeat: expected 9, the next number for this aggregate (`sequence.on_repeat`)";
+    let expected = "the sequence number `payload.n` is 8, which is a duplicate: expected 9, the next number for this \
+        aggregate (`sequence.on_repeat`)";
     assert!(error.ends_with(expected), "{error}");
     eventually(DEADLINE, "counts of three kinds", || faults(&relay) == [1, 1, 1]);
     assert_eq!(relay.count_log("out of sequence"), 1, "the gap alone");

@@ -41,7 +41,7 @@ fn lines(path: &Path) -> Vec<Value> {
 /// The event lines in all files of the audit log.
 fn event_lines(relay: &Relay) -> Vec<Value> {
     let path = audit_log(relay);
-    let folder = fs::read_dir(path.parent().expect("a folder")).expect("the folder");
+    let folder = fs::read_dir(path.parent().expect("a directory")).expect("the directory");
     let mut full: Vec<PathBuf> = folder
         .map(|entry| entry.expect("an entry").path())
         .filter(|file| file.to_string_lossy().contains("l.jsonl.0"))
@@ -355,7 +355,7 @@ fn no_event_counts_as_published_while_the_audit_disk_is_full(db: Db) {
     let mut relay = bed.relay(&audited());
     relay.expect_error("no event counts as published until its line can be written");
     let path = audit_log(&relay);
-    fs::create_dir_all(path.parent().expect("a folder")).expect("the folder");
+    fs::create_dir_all(path.parent().expect("a directory")).expect("the directory");
     symlink("/dev/full", &path).expect("a full disk");
     relay.start();
     relay.wait_ready();
@@ -404,7 +404,7 @@ fn the_audit_log_rotates_and_verify_detects_a_missing_file() {
 
 /// The rotated files of the audit log, in order.
 fn event_files(relay: &Relay) -> Vec<PathBuf> {
-    let folder = fs::read_dir(relay.state_dir().join("audit")).expect("the folder");
+    let folder = fs::read_dir(relay.state_dir().join("audit")).expect("the directory");
     let mut full: Vec<PathBuf> = folder
         .map(|entry| entry.expect("an entry").path())
         .filter(|file| file.to_string_lossy().contains("l.jsonl.0"))

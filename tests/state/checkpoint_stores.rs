@@ -17,7 +17,7 @@ use crate::support::kafka::{ANSWER, Kafka};
 use crate::support::server::OwnServer;
 use crate::support::{DEADLINE, eventually, found, unique_name, variable};
 
-/// The folder or topic in which the stores of one test keep their checkpoints.
+/// The directory or topic in which the stores of one test keep their checkpoints.
 enum Collection {
     File(TempDir),
     Kafka { kafka: Kafka, topic: String },

@@ -23,7 +23,7 @@ fn position(stdin: &str, command: &str, file: &Path, state: &Path, arguments: &[
     tailpost_reading(stdin, all)
 }
 
-/// Like `position`, with a relay's pipeline file and state folder.
+/// Like `position`, with a relay's pipeline file and state directory.
 fn of(relay: &Relay, stdin: &str, command: &str, arguments: &[&str]) -> Ended {
     position(stdin, command, &relay.pipeline_file(), &relay.state_dir(), arguments)
 }
@@ -106,7 +106,7 @@ fn refused(ended: &Ended, code: i32, texts: &[&str]) {
     let errors = ended
         .stderr
         .lines()
-        .filter(|line| !line.starts_with("note: the state folder"));
+        .filter(|line| !line.starts_with("note: the state directory"));
     assert_eq!(errors.count(), 1, "{}", ended.stderr);
     for text in texts {
         assert!(ended.stderr.contains(text), "`{text}` is not in\n{}", ended.stderr);
@@ -602,7 +602,11 @@ mod without_servers {
         assert!(offline.run("", "show", "state", &[]).stdout.contains("0/10"));
         for arguments in [&[][..], &["--replace"]] {
             let imported = offline.run(&document(0x20), "import", "state", arguments);
-            refused(&imported, 1, &["pipeline `orders` already runs with the state folder"]);
+            refused(
+                &imported,
+                1,
+                &["pipeline `orders` already runs with the state directory"],
+            );
         }
         drop(running);
         assert_eq!(offline.run(&document(0x20), "import", "state", &["--replace"]).code, 0);

@@ -56,7 +56,7 @@ pub struct Browser {
 
 impl Browser {
     pub fn start() -> Self {
-        let folder = tempfile::tempdir().expect("a folder");
+        let folder = tempfile::tempdir().expect("a directory");
         // Chromium reads commands from descriptor 3 and writes answers to 4, each ended by a zero byte.
         let script = r#"program=$(command -v chromium || command -v chromium-browser || command -v google-chrome)
             exec "${program:-chromium}" "$@" 3<&0 4>&1 </dev/null >&2"#;
@@ -136,14 +136,14 @@ impl Browser {
         serde_json::from_value(texts).expect("texts")
     }
 
-    /// Saves a picture of the window in the folder that `TAILPOST_TEST_SCREENSHOTS` names, if it is set.
+    /// Saves a picture of the window in the directory that `TAILPOST_TEST_SCREENSHOTS` names, if it is set.
     pub fn screenshot(&mut self, name: &str) {
         let Some(folder) = std::env::var_os("TAILPOST_TEST_SCREENSHOTS").map(PathBuf::from) else {
             return;
         };
         let picture = self.call("Page.captureScreenshot", json!({}));
         let picture = BASE64_STANDARD.decode(picture["data"].as_str().expect("a picture"));
-        fs::create_dir_all(&folder).expect("a folder for screenshots");
+        fs::create_dir_all(&folder).expect("a directory for screenshots");
         fs::write(folder.join(format!("{name}.png")), picture.expect("base64")).expect("write a screenshot");
     }
 
@@ -174,7 +174,8 @@ impl Browser {
 
 impl Drop for Browser {
     fn drop(&mut self) {
-        // A browser that closes by itself ends its child processes first, so none of them writes to the folder later.
+        // A browser that closes by itself ends its child processes first, so none of them writes to the directory
+        // later.
         if !thread::panicking() {
             self.session = None;
             self.send("Browser.close", json!({}));

@@ -14,7 +14,7 @@ use super::http::{self, Answer};
 use super::relay::free_address;
 use super::{DEADLINE, eventually, variable};
 
-/// The folder with Solr's configuration.
+/// The directory with Solr's configuration.
 const SOLR: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tools/servers/solr");
 
 /// An in-memory store that is written to disk with each transaction.
@@ -49,7 +49,7 @@ impl JavaServer {
     pub fn solr() -> Self {
         let (folder, address) = place();
         let (home, core) = (folder.path().join("home"), Path::new("records"));
-        fs::create_dir_all(home.join(core).join("conf")).expect("a folder");
+        fs::create_dir_all(home.join(core).join("conf")).expect("a directory");
         for file in [
             "solr.xml",
             "records/core.properties",
@@ -153,12 +153,12 @@ impl JavaServer {
 }
 
 fn place() -> (TempDir, SocketAddr) {
-    (tempfile::tempdir().expect("a folder"), free_address())
+    (tempfile::tempdir().expect("a directory"), free_address())
 }
 
 /// The file in `folder` whose name begins with `name`.
 fn jar(folder: &Path, name: &str) -> OsString {
-    let mut files = fs::read_dir(folder).expect("the folder of the server's files");
+    let mut files = fs::read_dir(folder).expect("the directory of the server's files");
     let file = files.find_map(|file| {
         let path = file.expect("a file").path();
         path.file_name()?.to_str()?.starts_with(name).then_some(path)

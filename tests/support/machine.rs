@@ -8,7 +8,7 @@ use super::found;
 
 fn shared_file(name: &str) -> File {
     let folder = std::env::temp_dir().join(format!("tailpost-tests-{}", rustix::process::getuid().as_raw()));
-    fs::create_dir_all(&folder).expect("a folder for the locks");
+    fs::create_dir_all(&folder).expect("a directory for the locks");
     let mut options = File::options();
     options.read(true).write(true).create(true).truncate(false);
     options.open(folder.join(name)).expect("a lock file")

@@ -22,7 +22,7 @@ pub struct RunningVerify {
 
 impl RunningVerify {
     pub fn start(relay: &Relay, options: &[&str]) -> Self {
-        let output = tempfile::tempdir().expect("a folder");
+        let output = tempfile::tempdir().expect("a directory");
         let file = |name| File::create(output.path().join(name)).expect("a file");
         let child = Command::new(program())
             .args(["verify", "--json", "--state-dir"])

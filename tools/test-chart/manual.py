@@ -179,7 +179,7 @@ def pass_gap(cluster, shop):
 
 
 def add_standby(cluster, shop):
-    stop, replay, checkpoint, dead_letter = re.findall("`(.*?)`", PAGE.partition("# Add a stand-by")[2])[:4]
+    stop, replay, checkpoint, dead_letter = re.findall("`(.*?)`", PAGE.partition("# Add a standby instance")[2])[:4]
     cluster.run(stop)
     cluster.run(replay)
     shop.create_topic("dead")
@@ -187,7 +187,7 @@ def add_standby(cluster, shop):
     file = cluster.folder / "orders.yaml"
     file.write_text(re.sub("dead_letter: .*", stores, file.read_text()))
     shop.write()
-    assert "in Kafka topic" in follow(cluster, "Add a stand-by")
+    assert "in Kafka topic" in follow(cluster, "Add a standby instance")
     shop.expect_each_event_once()
     statuses = "for n in 0 1; do echo $n $(./shop-tailpost-$n tailpost status); done"
     standby = int(wait_for_output(cluster, statuses, r"(?m)^(\d) .*standing.by")[1])

@@ -27,7 +27,7 @@ pub struct Bench {
 impl Bench {
     pub fn new(settings: Settings) -> Result<Self, BenchError> {
         let address = variable("TAILPOST_TEST_KAFKA")?;
-        let folder = tempfile::tempdir().tried("make a folder")?;
+        let folder = tempfile::tempdir().tried("make a directory")?;
         let build = |binary: &PathBuf| Tailpost {
             binary: binary.clone(),
             folder: folder.path().to_owned(),

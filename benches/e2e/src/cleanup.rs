@@ -1,5 +1,5 @@
-//! Measures how long an application's transactions take while the clean-up deletes old rows at its default rate. The
-//! baseline is the same pipeline without a clean-up. [`pace`] measures its speed.
+//! Measures how long an application's transactions take while the cleanup deletes old rows at its default rate. The
+//! baseline is the same pipeline without a cleanup. [`pace`] measures its speed.
 
 mod pace;
 
@@ -15,11 +15,11 @@ use crate::postgres::{PUBLICATION, Postgres, Way};
 use crate::results::{Latency, LatencySide, Quantiles, Results};
 use crate::{backlogs_mysql, backlogs_postgres, mysql, postgres, targets};
 
-/// The new rows are younger than `after` for a whole round. With this `after`, the first clean-up comes after a second.
+/// The new rows are younger than `after` for a whole round. With this `after`, the first cleanup comes after a second.
 const CLEANUP: &str = "cleanup: {after: 10s}";
 const TICK: Duration = Duration::from_millis(1);
 const TRANSACTIONS: u64 = 5_000;
-/// The old rows for one round: twice as many as the clean-up can delete in that time.
+/// The old rows for one round: twice as many as the cleanup can delete in that time.
 const OLD_ROWS: u64 = 60_000;
 const TIMEOUT: Duration = Duration::from_secs(60);
 const POLL: Duration = Duration::from_millis(50);
@@ -165,14 +165,14 @@ fn measure_one(
     Ok(())
 }
 
-/// Runs rounds with and without the clean-up in turn. The first pair does not count.
+/// Runs rounds with and without the cleanup in turn. The first pair does not count.
 fn in_turn(
     bench: &Bench,
     database: &mut dyn KeptRows,
     cleaning: &Pipeline,
     plain: &Pipeline,
 ) -> Result<[LatencySide; 2], BenchError> {
-    let mut sides = ["with clean-up", "without"].map(|name| LatencySide {
+    let mut sides = ["with cleanup", "without"].map(|name| LatencySide {
         name: name.to_owned(),
         rounds: Vec::new(),
     });
@@ -204,7 +204,7 @@ fn round(
     let begun = Instant::now();
     while bench.broker.count(&pipeline.topic)? == published || cleans && database.rows(COUNT_OLD)? >= OLD_ROWS {
         if begun.elapsed() > TIMEOUT {
-            let (what, seconds) = ("no event or no clean-up".to_owned(), TIMEOUT.as_secs());
+            let (what, seconds) = ("no event or no cleanup".to_owned(), TIMEOUT.as_secs());
             return Err(BenchError::Late { what, seconds });
         }
         thread::sleep(POLL);

@@ -76,7 +76,7 @@ pub struct Debezium {
 }
 
 impl Debezium {
-    /// `jars` is the folder that `tools/servers/debezium.sh` prints.
+    /// `jars` is the directory that `tools/servers/debezium.sh` prints.
     pub fn start(bench: &Bench, jars: &str) -> Result<Self, BenchError> {
         let free = TcpListener::bind("127.0.0.1:0").and_then(|listener| listener.local_addr());
         let url = format!("http://{}", free.tried("find a free port")?);

@@ -45,7 +45,7 @@ pub fn describe(bench: &Bench, postgres: &Postgres, mysqls: &[Mysql]) -> Result<
         all.push((mysql.flavor.title(), mysql.version()?));
     }
     if let Some(jars) = &bench.settings.debezium {
-        // The folder is called debezium-VERSION-CHECKSUM.
+        // The directory is called debezium-VERSION-CHECKSUM.
         all.push(("Debezium", jars.rsplit('-').nth(1).unwrap_or_default().to_owned()));
     }
     if !bench.settings.is_thorough() {

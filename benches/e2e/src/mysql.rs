@@ -217,7 +217,7 @@ impl Backlog<'_> {
             ..
         } = self.mysql;
         let folder = bench.folder.path().join(name);
-        std::fs::create_dir(&folder).tried("make a folder for a binlog file")?;
+        std::fs::create_dir(&folder).tried("make a directory for a binlog file")?;
         let (program, options): (_, &[_]) = match flavor {
             Flavor::Mysql => ("mysqlbinlog", &["--ssl-mode=DISABLED", "--get-server-public-key"]),
             Flavor::Mariadb => ("mariadb-binlog", &["--skip-ssl"]),

@@ -63,7 +63,7 @@ impl Pipeline {
     }
 }
 
-/// The binary, and a folder for the files of its runs.
+/// The binary, and a directory for the files of its runs.
 pub struct Tailpost {
     pub binary: PathBuf,
     pub folder: PathBuf,
@@ -96,7 +96,7 @@ impl Tailpost {
 
     /// Deletes the files of the run of these pipelines.
     pub fn clear(&self, pipelines: &[Pipeline]) -> Result<(), BenchError> {
-        fs::remove_dir_all(self.run_folder(pipelines)).tried("remove a run's folder")
+        fs::remove_dir_all(self.run_folder(pipelines)).tried("remove a run's directory")
     }
 
     fn run_folder(&self, pipelines: &[Pipeline]) -> PathBuf {
@@ -128,7 +128,7 @@ impl Tailpost {
         Ok(fs::metadata(&self.binary).tried("look at the binary")?.len())
     }
 
-    /// Creates the folder of a run, with the pipeline files in `pipelines`.
+    /// Creates the directory of a run, with the pipeline files in `pipelines`.
     fn prepare(&self, pipelines: &[Pipeline]) -> Result<PathBuf, BenchError> {
         let run = self.run_folder(pipelines);
         let files = run.join("pipelines");

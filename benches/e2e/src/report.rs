@@ -33,7 +33,7 @@ impl Report {
             return Err(BenchError::Setting {
                 name: "RESULTS",
                 found: folder.display().to_string(),
-                expected: "another folder for a quick run or fewer than 5 pairs",
+                expected: "another directory for a quick run or fewer than 5 pairs",
             });
         }
         fs::create_dir_all(&folder).tried(format!("make {}", folder.display()))?;

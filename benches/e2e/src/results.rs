@@ -18,7 +18,7 @@ pub struct Results {
     pub origins: BTreeMap<String, Origin>,
     pub comparisons: Vec<Comparison>,
     pub latencies: Vec<Latency>,
-    /// The time of an application's transaction, with and without a clean-up.
+    /// The time of an application's transaction, with and without a cleanup.
     pub cleanups: Vec<Latency>,
     pub growth: Vec<Growth>,
     pub start: Vec<Start>,

@@ -12,7 +12,7 @@ pub fn variable(name: &str) -> Result<String, BenchError> {
     std::env::var(name).map_err(|_| BenchError::Variable { name: name.to_owned() })
 }
 
-/// The folder of a server's programs. `name` is the server's name in `tools/servers.sh`.
+/// The directory of a server's programs. `name` is the server's name in `tools/servers.sh`.
 pub fn programs(name: &str) -> Result<PathBuf, BenchError> {
     tool(&["bin", name], &[]).map(PathBuf::from)
 }

@@ -23,7 +23,7 @@ pub struct Settings {
     pub tailpost: PathBuf,
     /// Other builds of tailpost, which run as further sides in the rows with a network or replicas.
     pub other_builds: Vec<PathBuf>,
-    /// The folder with Debezium's jars; `None` if the run has no peers.
+    /// The directory with Debezium's jars; `None` if the run has no peers.
     pub debezium: Option<String>,
     /// Where the results go.
     pub results: PathBuf,
@@ -52,9 +52,9 @@ impl Settings {
             name: "TAILPOST, the release binary".to_owned(),
         })?;
         let results = text("RESULTS").ok_or(BenchError::Variable {
-            name: "RESULTS, the folder of the results".to_owned(),
+            name: "RESULTS, the directory of the results".to_owned(),
         })?;
-        // Use absolute paths, because child processes run in other folders.
+        // Use absolute paths, because child processes run in other directories.
         let binary = |path: &str| std::fs::canonicalize(path).tried(format!("the binary {path}"));
         let other_builds = text("BESIDE").unwrap_or_default();
         Ok(Self {

@@ -90,7 +90,7 @@ impl BackfillRedirect for BackfillRedirectRequest {
                     ..BackfillPosition::before_first_row(start.clone())
                 }
             }
-            // The start may differ from the saved position after a fail-over or an accepted gap.
+            // The start may differ from the saved position after a failover or an accepted gap.
             Some(saved) => BackfillPosition {
                 log: start.clone(),
                 ..saved

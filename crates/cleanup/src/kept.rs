@@ -113,7 +113,7 @@ impl OutboxCleaner {
             .map(|(name, count)| format!("{count} in `{name}`"));
         let text = (rows > 0).then(|| {
             diagnosis!(
-                "the clean-up keeps {rows}, because nothing shows that {they_were} delivered ({})",
+                "the cleanup keeps {rows}, because nothing shows that {they_were} delivered ({})",
                 tables.collect::<Vec<_>>().join(", "),
                 rows = count_of(rows, "old rows"),
                 they_were = agree(rows, "it was", "they were")

@@ -2,7 +2,7 @@
 //!
 //! A row can get into a table without coming through the log, so neither its age nor the checkpoint proves that it was
 //! delivered. Each row in the stream gets a receipt, the sinks sign it, and a signed receipt becomes a stored note. The
-//! clean-up deletes the rows of those notes, and only counts the others.
+//! cleanup deletes the rows of those notes, and only counts the others.
 //!
 //! Begin with [`OutboxCleaner`], which runs beside the pipeline. [`ManualCleanup`] serves `tailpost cleanup`.
 
@@ -54,7 +54,7 @@ const MAX_REST: Duration = Duration::from_secs(3600);
 /// The time between two warnings about the same failure.
 const WARNING_INTERVAL: Duration = Duration::from_secs(600);
 
-/// The things that every part of one pipeline's clean-up needs.
+/// The things that every part of one pipeline's cleanup needs.
 #[derive(Clone)]
 pub struct CleanupContext {
     source: SourceConfig,
@@ -161,10 +161,10 @@ impl CleanupContext {
     }
 }
 
-/// The clean-up of a running pipeline.
+/// The cleanup of a running pipeline.
 pub struct OutboxCleaner {
     context: CleanupContext,
-    /// The pipeline's file and state folder, for the commands in a remedy.
+    /// The pipeline's file and state directory, for the commands in a remedy.
     arguments: String,
     /// The time between two rounds.
     pause: Duration,
@@ -355,7 +355,7 @@ impl OutboxCleaner {
             .downcast_ref()
             .is_some_and(|error: &SourceError| error.fault().is_access_denied)
         {
-            self.denial = Some(diagnosis!("the clean-up fails: {error}"));
+            self.denial = Some(diagnosis!("the cleanup fails: {error}"));
         }
         self.failure.get_or_insert_with(|| error.diagnosis());
     }
@@ -374,7 +374,7 @@ impl OutboxCleaner {
             log_failure!(
                 warn,
                 error = error,
-                "the clean-up failed and is tried again; events are not affected"
+                "the cleanup failed and is tried again; events are not affected"
             );
             self.warned = Some((error, Instant::now()));
         }

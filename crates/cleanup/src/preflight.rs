@@ -1,4 +1,4 @@
-//! Checks that the clean-up can find and delete old rows, without deleting any.
+//! Checks that the cleanup can find and delete old rows, without deleting any.
 
 use super::table::TableToClean;
 use super::timestamp_ago;
@@ -11,7 +11,7 @@ use tailpost_sql::{SqlDatabase, TableConnection};
 
 const SUBJECT: &str = "clean-up";
 
-/// The lines of `tailpost check` about the clean-up.
+/// The lines of `tailpost check` about the cleanup.
 pub async fn check_cleanup(database: &dyn SqlDatabase, pipeline: &Pipeline) -> Vec<Finding> {
     let Some(cleanup) = &pipeline.cleanup else {
         return Vec::new();
@@ -22,7 +22,7 @@ pub async fn check_cleanup(database: &dyn SqlDatabase, pipeline: &Pipeline) -> V
             Vec::from_iter(sinks_may_miss_rows_warning(pipeline).map(|text| Finding::warning(SUBJECT, text)));
         findings.extend(describe_rows_that_stay(pipeline, cleanup));
         for cleaned in with_progress(
-            "checking the clean-up",
+            "checking the cleanup",
             TableToClean::load_all(&mut connection, &pipeline.source, cleanup).await?,
         ) {
             let cleaned = cleaned?;

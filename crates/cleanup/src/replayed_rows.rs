@@ -20,7 +20,7 @@ use tokio::sync::mpsc;
 
 #[derive(Debug, thiserror::Error, Failure)]
 #[error("cannot use `{path}`, the list of the rows that replays have sent")]
-#[remedy("check --state-dir and its rights. If the file is damaged, delete it and replay again")]
+#[remedy("check --state-dir and its permissions. If the file is damaged, delete it and replay again")]
 pub struct ReplayedRowsError {
     path: PathBuf,
     source: io::Error,
@@ -40,7 +40,7 @@ pub struct ReplayedSink {
 }
 
 impl ReplayedSink {
-    /// The pipeline's leading sink; `None` if there is no clean-up, or the sink's acknowledgements prove nothing.
+    /// The pipeline's leading sink; `None` if there is no cleanup, or the sink's acknowledgements prove nothing.
     pub fn leading(pipeline: &Pipeline) -> Option<Self> {
         (pipeline.cleanup.is_some() && pipeline.sink.confirms_arrival()).then(|| Self::new(pipeline, &pipeline.sink))
     }

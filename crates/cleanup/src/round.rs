@@ -1,4 +1,4 @@
-//! One round of the clean-up: finds the rows of the earliest notes, and deletes those that are old enough.
+//! One round of the cleanup: finds the rows of the earliest notes, and deletes those that are old enough.
 
 use std::collections::HashSet;
 use std::time::Duration;

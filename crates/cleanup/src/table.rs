@@ -1,4 +1,4 @@
-//! An outbox table of the clean-up, and the statements that find and delete its rows.
+//! An outbox table of the cleanup, and the statements that find and delete its rows.
 
 use std::time::Duration;
 

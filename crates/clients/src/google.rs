@@ -88,7 +88,7 @@ impl GoogleTokens {
                     (Err(why), None) => {
                         return Err(DeliveryError::unavailable(
                             diagnosis!("got no Google token {why}").with_remedy(
-                                "mend that source, or name a service account's file in `credentials_file`. For an \
+                                "fix that source, or name a service account's file in `credentials_file`. For an \
                                  emulator, set PUBSUB_EMULATOR_HOST",
                             ),
                         ));

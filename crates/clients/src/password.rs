@@ -33,7 +33,7 @@ impl PasswordError {
             aws::force_credential_renewal(identity);
         }
         Self(
-            diagnosis!("the server refuses the password from {source} ({answer}), expected a login")
+            diagnosis!("the server refuses the password from {source} ({answer}), expected valid credentials")
                 .with_remedy("check `auth` and the user in `dsn`; tailpost fetches a new password and tries again"),
         )
     }

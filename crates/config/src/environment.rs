@@ -10,7 +10,7 @@ pub trait Environment {
     /// Returns the variable's value, or `None` if the variable is unset or not UTF-8.
     fn variable(&self, name: &str) -> Option<String>;
 
-    /// Is told of each file or folder that the pipeline file refers to, before it is read.
+    /// Is told of each file or directory that the pipeline file refers to, before it is read.
     fn track_input_path(&self, _: &Path) {}
 
     /// Returns a text that replaces the content of the file in `${file:PATH}`.

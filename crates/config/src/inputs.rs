@@ -13,11 +13,11 @@ use super::environment::Environment;
 
 /// More than any file that a pipeline may refer to.
 const MAX_BYTES: u64 = 8 << 20;
-/// The depth of a folder with schemas.
+/// The depth of a directory with schemas.
 const FOLDER_LEVELS: u8 = 2;
 
-/// Some files and folders, each with a hash of its content. The content counts and not the time, because editors and
-/// Kubernetes replace files in many ways.
+/// Some files and directories, each with a hash of its content. The content counts and not the time, because editors
+/// and Kubernetes replace files in many ways.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct InputFiles(BTreeMap<PathBuf, [u8; 32]>);
 

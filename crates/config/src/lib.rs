@@ -148,11 +148,11 @@ fn parse_yaml(path: &Path, text: &str) -> Result<document::DocumentNode, ConfigE
     })
 }
 
-/// Loads the given pipeline files and folders. In a folder, loads the `.yaml` and `.yml` files in name order, and skips
-/// hidden files, test files and subfolders.
+/// Loads the given pipeline files and directories. In a directory, loads the `.yaml` and `.yml` files in name order,
+/// and skips hidden files, test files and subfolders.
 ///
 /// # Errors
-/// Returns all violations of all files. A folder without pipeline files is an error. So are two files that share a
+/// Returns all violations of all files. A directory without pipeline files is an error. So are two files that share a
 /// `metadata.name`, a server id on one MySQL server, a transactional id on one Kafka cluster, or an audit log.
 pub fn load_all(paths: &[PathBuf], environment: &impl Environment) -> Result<Vec<LoadedPipeline>, ConfigErrors> {
     let memory = ClientCache::default();
@@ -319,7 +319,7 @@ fn list_pipeline_files(path: &Path) -> Result<Vec<PathBuf>, FileProblem> {
     list_yaml_files(path, |file| !test_file::is_test_file(file))
 }
 
-/// Lists the wanted YAML files of a folder in name order. A file stands for itself.
+/// Lists the wanted YAML files of a directory in name order. A file stands for itself.
 fn list_yaml_files(path: &Path, is_wanted: impl Fn(&Path) -> bool) -> Result<Vec<PathBuf>, FileProblem> {
     let unreadable = |err: io::Error| FileProblem::Unreadable { kind: err.kind() };
     if !std::fs::metadata(path).map_err(unreadable)?.is_dir() {

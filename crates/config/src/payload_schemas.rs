@@ -1,4 +1,4 @@
-//! Loads and compiles the JSON Schemas for payloads from a folder, with one schema per file: `<event
+//! Loads and compiles the JSON Schemas for payloads from a directory, with one schema per file: `<event
 //! type>/<version>.json`.
 //!
 //! Each schema must be self-contained. A `$ref` may only point inside the same schema, and nothing is fetched.
@@ -24,7 +24,7 @@ pub struct PayloadSchemas {
     by_type: BTreeMap<String, BTreeMap<String, Arc<Validator>>>,
 }
 
-/// A problem with a schema file or with the schema folder.
+/// A problem with a schema file or with the schema directory.
 #[derive(Debug, Error)]
 #[error("`{}` {fault}", .path.display())]
 pub struct SchemaFileError {
@@ -40,9 +40,9 @@ pub enum SchemaFault {
     TooLarge,
     #[error("has a name that is not UTF-8")]
     Name,
-    #[error("is not inside the folder of an event type: expected `<event type>/<version>.json`")]
+    #[error("is not inside the directory of an event type: expected `<event type>/<version>.json`")]
     NoType,
-    #[error("is a folder inside the folder of an event type: expected `<event type>/<version>.json`")]
+    #[error("is a directory inside the directory of an event type: expected `<event type>/<version>.json`")]
     TooDeep,
     #[error("contains no schema: expected files such as `order.created/1.0.0.json`")]
     Empty,
@@ -53,10 +53,10 @@ pub enum SchemaFault {
 }
 
 impl PayloadSchemas {
-    /// Loads all schemas in a folder. Skips hidden entries and files that do not end in `.json`.
+    /// Loads all schemas in a directory. Skips hidden entries and files that do not end in `.json`.
     ///
     /// # Errors
-    /// Returns all problems with the folder and its files, sorted by file name.
+    /// Returns all problems with the directory and its files, sorted by file name.
     pub fn read(folder: &Path) -> Result<Self, Vec<SchemaFileError>> {
         let mut schemas = Self::default();
         let mut faults = Vec::new();
@@ -86,7 +86,7 @@ impl PayloadSchemas {
             result = Err(SchemaFault::Empty);
         }
         note(folder, result);
-        // Do not report the folder as empty if it contains schemas that failed to load.
+        // Do not report the directory as empty if it contains schemas that failed to load.
         if faults.len() > 1 {
             faults.retain(|fault| !matches!(fault.fault, SchemaFault::Empty));
         }
@@ -136,8 +136,8 @@ fn invalid_schema_fault(err: &ValidationError<'_>) -> SchemaFault {
     SchemaFault::NotASchema { place, fault }
 }
 
-/// Lists a folder's entries sorted by name. Skips hidden entries, which a mounted Kubernetes ConfigMap contains. After
-/// a read error, returns the entries found so far and the error.
+/// Lists a directory's entries sorted by name. Skips hidden entries, which a mounted Kubernetes ConfigMap contains.
+/// After a read error, returns the entries found so far and the error.
 pub fn list_visible_entries(folder: &Path) -> (Vec<PathBuf>, Result<(), SchemaFault>) {
     let mut paths = Vec::new();
     let read = fs::read_dir(folder).and_then(|entries| {
@@ -193,7 +193,7 @@ mod tests {
         folder
     }
 
-    /// The faults, without the folder's own path.
+    /// The faults, without the directory's own path.
     fn faults(folder: &Path) -> Vec<String> {
         let faults = PayloadSchemas::read(folder).expect_err("faults");
         let own = folder.display().to_string();
@@ -252,14 +252,14 @@ mod tests {
         ]);
         let found = faults(folder.path());
         for (line, expected) in found.iter().zip([
-            "`schemas/a.json` is not inside the folder of an event type",
+            "`schemas/a.json` is not inside the directory of an event type",
             "`schemas/b/1.json` is not valid JSON: EOF",
             "`schemas/b/2.json` is not a valid JSON Schema, at `/type`: ",
             "`schemas/b/3.json` is not a valid JSON Schema: ",
             "`schemas/b/4.json` is not a valid JSON Schema: ",
             "`schemas/b/5.json` is not a valid JSON Schema: ",
             "`schemas/b/6.json` is not a valid JSON Schema, at `/pattern`: ",
-            "`schemas/b/c` is a folder inside the folder of an event type",
+            "`schemas/b/c` is a directory inside the directory of an event type",
         ]) {
             assert!(line.starts_with(expected), "`{expected}`: {line}");
         }
@@ -272,6 +272,9 @@ mod tests {
         let expected = "`schemas` contains no schema: expected files such as `order.created/1.0.0.json`";
         assert_eq!(faults(empty.path()), [expected]);
         let missing = empty.path().join("none");
-        assert_eq!(faults(&missing), ["`schemas` cannot be read: no such file or folder"]);
+        assert_eq!(
+            faults(&missing),
+            ["`schemas` cannot be read: no such file or directory"]
+        );
     }
 }

@@ -24,7 +24,7 @@ struct HeadingMetadata {
     name: String,
 }
 
-/// Lists the pipelines in a file or folder, also those with invalid files. Other YAML files are left out.
+/// Lists the pipelines in a file or directory, also those with invalid files. Other YAML files are left out.
 pub fn list_files_with_pipeline_names(path: &Path, environment: impl Environment) -> Vec<NamedPipelineFile> {
     let environment = OptionalSecrets(environment);
     let name_file = |path: PathBuf| {

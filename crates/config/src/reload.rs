@@ -11,7 +11,7 @@ use super::error::{ConfigError, FileProblem};
 use super::inputs::{FileTrackingEnvironment, InputFiles};
 use super::{LoadedPipeline, find_conflicts, list_pipeline_files, load, load_text};
 
-/// The files and folders that a process was started with, and the pipelines that it should run.
+/// The files and directories that a process was started with, and the pipelines that it should run.
 #[derive(Debug)]
 pub struct PipelineFiles {
     paths: Vec<PathBuf>,
@@ -113,7 +113,7 @@ impl PipelineFiles {
                 Err(problem) => errors.push(ConfigError::without_line_number(path, problem)),
             }
         }
-        // A file may be named and also lie in a named folder.
+        // A file may be named and also lie in a named directory.
         files.sort();
         files.dedup();
         self.seen = InputFiles::default();
@@ -170,7 +170,7 @@ mod tests {
     }
 
     impl Folder {
-        /// A folder with the pipelines `b` and `c` in `b.yaml` and `c.yaml`.
+        /// A directory with the pipelines `b` and `c` in `b.yaml` and `c.yaml`.
         fn new() -> Self {
             let folder = tempfile::tempdir().unwrap();
             for name in ["b", "c"] {

@@ -26,7 +26,7 @@ pub async fn read_small_file_async(path: &Path) -> io::Result<Vec<u8>> {
 /// The standard library's own words are "entity not found" and "invalid data".
 pub fn describe_read_error(kind: ErrorKind) -> String {
     match kind {
-        ErrorKind::NotFound => "no such file or folder".to_owned(),
+        ErrorKind::NotFound => "no such file or directory".to_owned(),
         ErrorKind::InvalidData => "it is not UTF-8 text".to_owned(),
         other => other.to_string(),
     }

@@ -58,7 +58,7 @@ pub struct SharedAckState {
     /// Whether to collect failed attempts. Only the audit log and the dispatch records need them.
     pub keeps_tried: AtomicBool,
     pub tried: Mutex<Vec<FailedAttemptReport>>,
-    /// Records that the target acknowledged and did not store; `None` unless the clean-up needs them.
+    /// Records that the target acknowledged and did not store; `None` unless the cleanup needs them.
     pub dropped: Mutex<Option<Vec<Seq>>>,
     pub changed: Notify,
     /// Whether a wake-up of the relay is already pending. This saves most acknowledgements from sending another.

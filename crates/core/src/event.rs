@@ -21,7 +21,7 @@ pub struct ChangeEvent {
     pub change: Change,
     /// `None` if the transaction was made on this server, and always for a binlog.
     pub replicated_from: Option<Arc<ReplicationOrigin>>,
-    /// `None` unless the clean-up may delete the event's row once the event is settled.
+    /// `None` unless the cleanup may delete the event's row once the event is settled.
     pub receipt: Option<Arc<DeliveryReceipt>>,
 }
 
@@ -50,7 +50,7 @@ impl ChangeEvent {
 pub enum SelectedAs {
     /// The event was selected by `outbox.prefixes` or `outbox.tables`.
     Outbox,
-    /// The event is a change of an ordinary table, selected by `tables`.
+    /// The event is a change of a captured table, selected by `tables`.
     Table,
 }
 
@@ -200,7 +200,7 @@ pub struct OversizedChange {
     pub bytes: u64,
     /// The size limit that the change exceeded, in bytes.
     pub limit: u64,
-    /// The small cells of an inserted row, as far as they were read. The clean-up finds the row by them.
+    /// The small cells of an inserted row, as far as they were read. The cleanup finds the row by them.
     pub outline: Option<Box<RowChange>>,
 }
 

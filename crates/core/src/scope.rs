@@ -20,7 +20,7 @@ pub struct Scope {
     /// The outbox tables.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub outboxes: BTreeSet<String>,
-    /// The ordinary tables.
+    /// The captured tables.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub tables: BTreeSet<String>,
 }
@@ -81,7 +81,7 @@ impl Scope {
         }
     }
 
-    /// The schema's pattern and the table's pattern for each outbox and each ordinary table.
+    /// The schema's pattern and the table's pattern for each outbox and each captured table.
     pub fn table_patterns(&self) -> impl Iterator<Item = (&str, &str)> {
         self.outboxes
             .iter()

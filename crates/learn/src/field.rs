@@ -192,7 +192,7 @@ impl EventField {
             }
             Self::Partition => Some("your poller may use the number only to share its work"),
             Self::EventId if !column.is_unique && !column.is_counter => {
-                Some("no index keeps it unique, and a target may drop an event whose id repeats")
+                Some("no index keeps it unique, and a target may drop an event with a duplicate id")
             }
             _ => None,
         }
@@ -209,7 +209,7 @@ impl EventField {
             Self::EventId
                 if column.non_null_samples().collect::<HashSet<_>>().len() < column.non_null_samples().count() =>
             {
-                Some("its values repeat")
+                Some("it has duplicate values")
             }
             Self::EventId if column.stored_as == StoredType::Integer && !column.is_counter => {
                 Some("nothing keeps its numbers unique")

@@ -69,7 +69,7 @@ pub struct PipelineReport {
     /// Whether such events were skipped before the present connection. Older versions omit this field.
     #[serde(default)]
     pub(crate) left_out_earlier: bool,
-    /// `None` without a clean-up, and before its first count. Older versions omit this field.
+    /// `None` without a cleanup, and before its first count. Older versions omit this field.
     #[serde(default)]
     pub kept_rows: Option<KeptRows>,
     /// When the pipeline last began a refill, in seconds since 1970.
@@ -373,7 +373,7 @@ impl PipelineReport {
         self.sinks.iter().filter_map(line)
     }
 
-    /// Says which rows the clean-up keeps, with the remedy; `None` if it keeps none.
+    /// Says which rows the cleanup keeps, with the remedy; `None` if it keeps none.
     pub(super) fn describe_rows_kept_by_cleanup(&self) -> Option<Diagnosis> {
         self.kept_rows.as_ref()?.text.clone()
     }
@@ -386,8 +386,8 @@ impl PipelineReport {
             .filter(|began| now.saturating_sub(*began) < DAY_SECONDS)?;
         Some(
             diagnosis!(
-                "at {}, tailpost began to refill a gap in the log from the rows. Events may have come again, and are \
-                 missing if their rows were deleted before",
+                "at {}, tailpost began to refill a gap in the log from the rows. Events may have been redelivered, \
+                 and are missing if their rows were deleted before",
                 super::status_lines::format_utc_time(began)
             )
             .with_remedy("find the gap's cause in tailpost's log"),

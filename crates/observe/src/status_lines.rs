@@ -59,7 +59,7 @@ impl Fact {
             Self::LikelyCause => "likely cause",
             Self::SinkProblem => "problem",
             Self::Published => "published",
-            Self::DroppedAsRepeats => "dropped as repeats",
+            Self::DroppedAsRepeats => "deduplicated",
             Self::Backfill => "backfill",
             Self::Pending => "pending",
             Self::Claimed => "claimed",
@@ -97,7 +97,7 @@ pub(super) struct StatusLine {
 
 /// One line with the pipeline's state and the time at which it began. `now` is in seconds since 1970.
 pub(super) fn describe_state_and_age(pipeline: &PipelineReport, now: u64) -> String {
-    let state = pipeline.source.name().replace('_', " ");
+    let state = pipeline.source.name().replace('_', "");
     let (since, age) = (
         format_utc_time(pipeline.since),
         format_age(now.saturating_sub(pipeline.since)),

@@ -35,7 +35,7 @@ pub fn pipeline_table_row(pipeline: &PipelineReport, now: u64) -> [String; HEADI
         if is_pipeline_stuck(pipeline) {
             "stuck".to_owned()
         } else {
-            pipeline.source.name().replace('_', " ")
+            pipeline.source.name().replace('_', "")
         },
         format_age(now.saturating_sub(pipeline.since)),
         pipeline.states.published.to_string(),

@@ -1,4 +1,4 @@
-//! The input of the filter, mask and validate processors: changes of ordinary tables, and outbox events.
+//! The input of the filter, mask and validate processors: changes of captured tables, and outbox events.
 
 use tailpost_config::syntax::pattern::OutboxPattern;
 use tailpost_core::event::{Change, ChangeEvent, LogMessage, Operation, RowChange, SelectedAs};
@@ -8,7 +8,7 @@ use super::outbox::OutboxChange;
 /// A row's change or a message that a processor inspects.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum InspectedChange<'a> {
-    /// A change of an ordinary table, or an INSERT into an outbox table.
+    /// A change of a captured table, or an INSERT into an outbox table.
     Row(&'a RowChange),
     /// An outbox event that was written as a message in the log.
     Message(&'a LogMessage),

@@ -97,7 +97,7 @@ pub enum ProcessOutcome {
     Wait,
 }
 
-/// A pipeline's processors, followed by the step that builds records for changes of ordinary tables.
+/// A pipeline's processors, followed by the step that builds records for changes of captured tables.
 #[derive(Debug)]
 pub struct ProcessorChain {
     processors: Vec<AnyProcessor>,

@@ -124,7 +124,7 @@ pub(super) struct ReplayEventFilter {
 /// One `--where`.
 #[derive(Debug)]
 struct WhereCondition {
-    /// One filter for each outbox processor, and one for ordinary tables. The first that applies decides.
+    /// One filter for each outbox processor, and one for captured tables. The first that applies decides.
     filters: Vec<FilterProcessor>,
     /// The wanted id, which may also be a derived one; `None` for another field.
     event_id: Option<String>,

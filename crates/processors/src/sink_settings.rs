@@ -15,7 +15,7 @@ pub(super) struct SinkRecordSettings<'a> {
     pub(super) source_id: &'a str,
     /// `None` unless the source is PostgreSQL.
     pub(super) database_of_messages: Option<&'a str>,
-    /// Whether the source reads ordinary tables in addition to outbox events.
+    /// Whether the source reads captured tables in addition to outbox events.
     pub(super) has_tables: bool,
     pub(super) target: SinkTarget<'a>,
     pub(super) naming: TopicNaming<'a>,

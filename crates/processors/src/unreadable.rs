@@ -6,7 +6,7 @@ use super::{AnyProcessor, EventProblem, ProcessError, ProcessEvent, ProcessOutco
 
 impl ProcessorChain {
     /// Whether this reason makes an event invalid. An outbox event needs only the columns that the processors read. A
-    /// change of an ordinary table needs all columns.
+    /// change of a captured table needs all columns.
     pub fn is_event_invalidated_by(&self, reason: &UnreadableReason, selection: SelectedAs) -> bool {
         let reads_it = |processor: &AnyProcessor| match processor {
             AnyProcessor::Outbox(outbox) => reason.affects_any_column(outbox.field_names()),

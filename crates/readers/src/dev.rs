@@ -116,7 +116,7 @@ async fn find_real_pipeline(real: &Pipeline, state_dir: &Path) -> Result<Option<
     let sign = if file.exists() {
         Some(format!("its checkpoint `{}` exists", file.display()))
     } else if PipelinePresence::is_registered_as_running(state_dir, &real.name) {
-        Some("a process holds its lock in the state folder".to_owned())
+        Some("a process holds its lock in the state directory".to_owned())
     } else {
         let saved = peek_checkpoint(real, state_dir).await?;
         saved.map(|_| "its checkpoint exists in the file's store".to_owned())

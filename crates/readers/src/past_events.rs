@@ -43,7 +43,7 @@ pub enum ReplayOrigin {
         /// See [`RowReplay`] for these two.
         cleaned_until_us: i64,
         takes_every_row: bool,
-        /// `None` unless only the rows that the clean-up keeps are wanted.
+        /// `None` unless only the rows that the cleanup keeps are wanted.
         kept: Option<Arc<KeptRowSet>>,
     },
 }

@@ -48,7 +48,7 @@ pub struct ScannedEvent {
     /// Whether the event meets `--where` and `--id`.
     pub is_wanted: bool,
     pub outcome: ScanOutcome,
-    /// `None` unless only the rows that the clean-up keeps are read.
+    /// `None` unless only the rows that the cleanup keeps are read.
     pub(crate) kept_row: Option<Arc<DeliveryReceipt>>,
     /// The event's `message` in the sink's `key_encoding` and `encoding`.
     pub(crate) encoding_messages: [Option<String>; 2],

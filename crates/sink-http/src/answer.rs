@@ -90,7 +90,7 @@ impl StatusCodeRules {
             let said = format!("location: {}", one_line_excerpt(location.as_bytes()));
             let why = diagnosis!("{answer}: redirects are not followed").with_remedy(
                 "if the target has moved, set `url` to its new address; if the redirect leads to a login page, \
-                 correct the sink's login",
+                 correct the sink's credentials",
             );
             return DeliveryVerdict::Refused {
                 why,

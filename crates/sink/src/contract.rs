@@ -79,7 +79,7 @@ pub trait Sink: Send + 'static {
 /// rejects the record in [`Sink::send`], or reports a failure.
 pub trait ExactlyOnce: Send {
     /// Shuts out older instances of the pipeline. Called once per session, after the source has taken its lock and
-    /// before the position is read. Without that lock, a stand-by would shut out the active instance.
+    /// before the position is read. Without that lock, a standby instance would shut out the active instance.
     ///
     /// # Errors
     /// This sink is unusable, but a new sink may work.

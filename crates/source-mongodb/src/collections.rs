@@ -59,7 +59,7 @@ pub(crate) fn only_database(patterns: &[NamePattern]) -> Option<&str> {
 pub(crate) enum ReadTime {
     Now,
     At(ClusterTime),
-    /// A state that no fail-over can take back, and that has all writes up to this time.
+    /// A state that no failover can take back, and that has all writes up to this time.
     Since(ClusterTime),
 }
 

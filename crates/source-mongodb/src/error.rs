@@ -41,7 +41,7 @@ pub enum MongodbError {
     Dsn(String),
     #[error(transparent)]
     Password(#[from] PasswordError),
-    #[error("the server refuses the login ({answer})")]
+    #[error("the server refuses the credentials ({answer})")]
     #[remedy(
         "correct the user and the password. If the user is not in the DSN's database, add `authSource=admin` to the \
          DSN"

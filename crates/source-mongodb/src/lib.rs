@@ -36,7 +36,7 @@ use start::{OplogStart, ServerFacts, StartPlan};
 use stream::OplogConnection;
 use tailpost_config::{MongodbSourceConfig, MongodbStart};
 use tailpost_core::position::{LogPosition, Position};
-use tailpost_core::report::{Failure, log_failure};
+use tailpost_core::report::Failure;
 use tailpost_core::row::NameCase;
 use tailpost_source::contract::StreamRequest;
 use tailpost_source::ownership::EarlierRuns;
@@ -124,7 +124,7 @@ async fn connect_and_lock(
         }
         log.source_status.enter_stand_by(MongodbError::LockTaken.diagnosis());
         state = tokio::select! {
-            biased; // the note comes before a take-over
+            biased; // the note comes before a takeover
             never = Box::pin(note_when_holder_has_begun(config, identity)) => match never {},
             state = lock.wait_for(|state| matches!(state, LockState::Own)) => state,
         };

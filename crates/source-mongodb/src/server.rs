@@ -159,7 +159,7 @@ fn remove_application_options(url: &str) -> String {
 /// `reason` lists the servers that the driver has tried. It drops the `seeds` of the DSN if the replica set does not name them.
 fn add_remedy(reason: Diagnosis, tried: &[String], seeds: &[String]) -> Diagnosis {
     if reason.cause().contains("UnknownIssuer") {
-        reason.with_remedy("name the authority's certificate with `tlsCAFile` in the DSN")
+        reason.with_remedy("name the CA's certificate with `tlsCAFile` in the DSN")
     } else if !tried.is_empty() && !seeds.iter().any(|seed| tried.contains(seed)) {
         diagnosis!("the DSN's server answers, but its replica set advertises other addresses, at which {reason}")
             .with_remedy(

@@ -43,8 +43,8 @@ impl StartPlan {
     pub(crate) fn describe_missing_checkpoint(&self, start: MongodbStart) -> Option<String> {
         if let Some((_, place)) = &self.continued {
             return Some(format!(
-                "the pipeline has no checkpoint, but has run before: it continues from its last one in {place}, so events can \
-                 arrive again"
+                "the pipeline has no checkpoint, but has run before: it continues from its last one in {place}, so \
+                 events can be redelivered"
             ));
         }
         let since = match Timestamp::from_microsecond(self.position.time.epoch_micros()) {

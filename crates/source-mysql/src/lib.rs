@@ -237,8 +237,8 @@ impl BinlogReader {
             EarlierRun::Continued { position, place } => {
                 tracing::warn!(
                     %position,
-                    "the pipeline has no checkpoint, but has run before: it continues from its last one in {place}, so \
-                     events can arrive again"
+                    "the pipeline has no checkpoint, but has run before: it continues from its last one in {place}, \
+                     so events can be redelivered"
                 );
                 from = Some(position);
                 log.batches.last.clone_from(&from);

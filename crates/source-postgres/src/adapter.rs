@@ -200,7 +200,7 @@ impl TestEvents for PostgresSource {
 }
 
 /// Keeps the end of the last published event from the old checkpoint, if that is in the same log and before the new
-/// position. After a PostgreSQL fail-over, the new server's log must reach that event.
+/// position. After a PostgreSQL failover, the new server's log must reach that event.
 pub fn inherit_last_event_end_lsn(position: Position, saved: Option<&Position>) -> Position {
     let Position::Postgres(mut position) = position else {
         return position;

@@ -117,7 +117,7 @@ pub enum PostgresError {
     #[error(transparent)]
     RenamedOutbox(#[from] RowInRenamedOutbox),
     #[error(
-        "{table}, which the pipeline lists, is {what}, so its rows are never in the log. Expected an ordinary table"
+        "{table}, which the pipeline lists, is {what}, so its rows are never in the log. Expected a captured table"
     )]
     #[remedy("{remedy}")]
     NotLogged {
@@ -491,7 +491,7 @@ impl DatabaseError for PostgresError {
                 )
                 .with_advice(format!("to prevent this in future, {}", invalidation_remedy(reason))),
             Self::SlotAhead { confirmed, .. } => remedies
-                .with_advice("if the pipeline has run with another state folder or checkpoint, use that one")
+                .with_advice("if the pipeline has run with another state directory or checkpoint, use that one")
                 .with_accept_gap(format!(
                     "otherwise start once with --accept-gap to continue from {confirmed}; the events in between are \
                      lost, unless this pipeline has sent them"
@@ -520,8 +520,8 @@ impl DatabaseError for PostgresError {
             Self::Timeline { .. } => remedies
                 .with_advice("point the DSN at the right server")
                 .with_accept_gap(
-                    "or check at which position the fail-over happened, then start once with --accept-gap to publish \
-                 all events that this server's slot holds",
+                    "or check at which position the failover happened, then start once with --accept-gap to publish \
+                     all events that this server's slot holds",
                 ),
             Self::OlderTimeline { .. } => remedies
                 .with_advice("point the DSN at the promoted server")

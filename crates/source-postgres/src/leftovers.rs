@@ -240,7 +240,7 @@ impl LeftoverRemovalPlanner<'_> {
         lsn_if_same_server(self.evidence.saved?, self.server)
     }
 
-    /// The name of a pipeline in the same folder that may read this database, and whose source fits the condition.
+    /// The name of a pipeline in the same directory that may read this database, and whose source fits the condition.
     fn find_sibling_pipeline(&self, uses: impl Fn(&PostgresSourceConfig) -> bool) -> Option<&String> {
         self.evidence.neighbours.iter().find_map(|neighbour| {
             let SourceConfig::Postgres(other) = &neighbour.pipeline.source else {

@@ -39,7 +39,6 @@ use start::session::{PostgresConnection, StreamStart};
 use stream::{WalStream, WalStreamOptions};
 use tailpost_config as config;
 use tailpost_core::position::Position;
-use tailpost_core::report::log_failure;
 use tailpost_source::select::ChangeSelector;
 use tailpost_source::table_coverage::renamed_outboxes::RenamedRowPolicy;
 use tailpost_source::{LogChannel, PipelineIdentity, SourceError, SourceOptions, TableCoverageReport};

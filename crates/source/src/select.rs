@@ -41,7 +41,7 @@ impl ChangeSelector {
             .without_state_tables(&config.state_tables)
     }
 
-    /// Whether the rows of an outbox must come with their keys, for the clean-up.
+    /// Whether the rows of an outbox must come with their keys, for the cleanup.
     pub fn needs_outbox_keys(&self) -> bool {
         self.outbox_fields.is_row_cleanup_enabled()
     }
@@ -164,7 +164,7 @@ impl ChangeSelector {
             .find(|pattern| pattern.is_near_miss_for_prefix(prefix))
     }
 
-    /// Whether the table is an outbox or an ordinary table; `None` if it is not selected. A table in both lists is an
+    /// Whether the table is an outbox or a captured table; `None` if it is not selected. A table in both lists is an
     /// outbox.
     pub fn table_role(&self, schema: &str, table: &str) -> Option<SelectedAs> {
         let listed = |patterns: &[NamePattern]| {
@@ -212,7 +212,7 @@ impl ChangeSelector {
         !self.tables.is_empty()
     }
 
-    /// The table patterns from the pipeline file, for outboxes and ordinary tables.
+    /// The table patterns from the pipeline file, for outboxes and captured tables.
     pub fn table_patterns(&self) -> impl Iterator<Item = &NamePattern> {
         self.outbox_tables.iter().chain(&self.tables)
     }

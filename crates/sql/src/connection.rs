@@ -176,7 +176,7 @@ pub trait SqlConnection: Send {
         Ok(None)
     }
 
-    /// `None` if the clean-up cannot drop partitions on this database.
+    /// `None` if the cleanup cannot drop partitions on this database.
     fn partitions(&self) -> Option<&dyn Partitions> {
         None
     }

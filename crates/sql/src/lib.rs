@@ -1,4 +1,4 @@
-//! Reads and deletes the stored rows of an SQL database, for the backfill, the refill, the replay and the clean-up.
+//! Reads and deletes the stored rows of an SQL database, for the backfill, the refill, the replay and the cleanup.
 //!
 //! Begin with [`SqlConnection`], which PostgreSQL and MySQL implement. [`SqlRows`] builds the backfill's contract on it.
 

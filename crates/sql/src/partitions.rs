@@ -1,4 +1,4 @@
-//! What a database must do, so that the clean-up can drop whole partitions.
+//! What a database must do, so that the cleanup can drop whole partitions.
 
 use async_trait::async_trait;
 use jiff::Timestamp;

@@ -30,7 +30,7 @@ pub(crate) fn write_through_draft(draft: &Path, path: &Path, content: &[u8], sur
     rename_durably(draft, path)
 }
 
-/// A rename is durable only after its folder is synced.
+/// A rename is durable only after its directory is synced.
 pub(crate) fn rename_durably(from: &Path, to: &Path) -> io::Result<()> {
     fs::rename(from, to)?;
     sync_folder(parent_folder(to))

@@ -1,5 +1,5 @@
-//! Checks the local files and folders that a pipeline writes to, for write permission and free space. The checks create
-//! nothing.
+//! Checks the local files and directories that a pipeline writes to, for write permission and free space. The checks
+//! create nothing.
 
 use std::fs::OpenOptions;
 use std::io;
@@ -12,10 +12,10 @@ use tailpost_core::report::{Diagnosis, diagnosis};
 /// A disk with fewer free bytes than this is reported as almost full.
 const LITTLE_ROOM: u64 = 64 << 20;
 
-/// A file or folder that a running pipeline writes to.
+/// A file or directory that a running pipeline writes to.
 #[derive(Debug)]
 pub struct RequiredWritablePath {
-    /// The purpose of the file or folder, as shown in the report.
+    /// The purpose of the file or directory, as shown in the report.
     pub what: &'static str,
     pub path: PathBuf,
     /// The configuration key or command-line option that sets the path.
@@ -27,13 +27,14 @@ pub struct RequiredWritablePath {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PathRequirement {
-    /// A file whose folder must already exist.
+    /// A file whose directory must already exist.
     File,
-    /// A file whose folder is created if it is missing.
+    /// A file whose directory is created if it is missing.
     FileAndFolder,
-    /// A file whose folder is created if it is missing and also receives other files, as for SQLite or the audit log.
+    /// A file whose directory is created if it is missing and also receives other files, as for SQLite or the audit
+    /// log.
     FilesBeside,
-    /// A folder that is created if it is missing.
+    /// A directory that is created if it is missing.
     Folder,
 }
 
@@ -57,7 +58,7 @@ impl RequiredWritablePath {
                 self.check_can_create_in(&self.path)?;
             }
             (_, true) => {
-                return Err(diagnosis!("is a folder, expected a file that can be written")
+                return Err(diagnosis!("is a directory, expected a file that can be written")
                     .with_remedy(format!("correct {key}")));
             }
             (needs, false) => {
@@ -97,26 +98,26 @@ impl RequiredWritablePath {
         current_dir_if_empty(self.path.parent().unwrap_or(Path::new("/")))
     }
 
-    /// Checks that files can be created in this folder or, if it is missing, that the folder can be created.
+    /// Checks that files can be created in this directory or, if it is missing, that the directory can be created.
     fn check_can_create_in(&self, folder: &Path) -> Result<(), Diagnosis> {
         let key = self.key;
         let there = nearest_existing_path(folder);
         let shown = there.display();
         if !there.is_dir() {
             return Err(
-                diagnosis!("`{shown}` is not a folder, expected a folder").with_remedy(format!("correct {key}"))
+                diagnosis!("`{shown}` is not a directory, expected a directory").with_remedy(format!("correct {key}"))
             );
         }
         if there != folder && self.needs == PathRequirement::File {
             let missing = folder.display();
             return Err(
-                diagnosis!("there is no folder `{missing}`, expected a folder that this user can write")
+                diagnosis!("there is no directory `{missing}`, expected a directory that this user can write")
                     .with_remedy(format!("create it, or correct {key}")),
             );
         }
         access(there, Access::WRITE_OK | Access::EXEC_OK).map_err(|error| {
             diagnosis!(
-                "cannot create files in `{shown}` ({}), expected a folder that this user can write",
+                "cannot create files in `{shown}` ({}), expected a directory that this user can write",
                 io::Error::from(error)
             )
             .with_remedy(format!("grant the user write permission, or correct {key}"))
@@ -146,7 +147,7 @@ fn current_dir_if_empty(path: &Path) -> &Path {
     }
 }
 
-/// Reports the result `found` for a file or folder, together with the free space on its disk.
+/// Reports the result `found` for a file or directory, together with the free space on its disk.
 fn check_free_space(subject: String, found: &str, at: &Path) -> Finding {
     // Count only the blocks that this process may use: part of a disk can be reserved for root.
     match statvfs(at).map(|disk| disk.f_bavail.saturating_mul(disk.f_frsize)) {
@@ -247,13 +248,13 @@ mod tests {
             (
                 ".",
                 PathRequirement::FileAndFolder,
-                "is a folder, expected a file that can be written. Remedy: correct `path`".to_owned(),
+                "is a directory, expected a file that can be written. Remedy: correct `path`".to_owned(),
             ),
             (
                 "file/x",
                 PathRequirement::FilesBeside,
                 format!(
-                    "`{}` is not a folder, expected a folder. Remedy: correct `path`",
+                    "`{}` is not a directory, expected a directory. Remedy: correct `path`",
                     file.display()
                 ),
             ),
@@ -261,7 +262,7 @@ mod tests {
                 "file",
                 PathRequirement::Folder,
                 format!(
-                    "`{}` is not a folder, expected a folder. Remedy: correct `path`",
+                    "`{}` is not a directory, expected a directory. Remedy: correct `path`",
                     file.display()
                 ),
             ),
@@ -269,7 +270,7 @@ mod tests {
                 "a/x",
                 PathRequirement::File,
                 format!(
-                    "there is no folder `{}`, expected a folder that this user can write. Remedy: create it, or \
+                    "there is no directory `{}`, expected a directory that this user can write. Remedy: create it, or \
                      correct `path`",
                     missing.display()
                 ),
@@ -290,8 +291,8 @@ mod tests {
         right(folder.path(), 0o555);
         let root = folder.path().display();
         let denied = "Permission denied (os error 13)";
-        let remedy =
-            "expected a folder that this user can write. Remedy: grant the user write permission, or correct `path`";
+        let remedy = "expected a directory that this user can write. Remedy: grant the user write permission, or \
+            correct `path`";
         assert_eq!(
             told_to_a_user(&file, PathRequirement::File),
             format!(
@@ -309,7 +310,7 @@ mod tests {
             let expected = format!("FAIL  audit log {root}/new: cannot create files in `{root}` ({denied}), {remedy}");
             assert_eq!(line, expected);
         }
-        // A writable file is not enough if other files must be created in its folder.
+        // A writable file is not enough if other files must be created in its directory.
         right(&file, 0o666);
         assert!(told_to_a_user(&file, PathRequirement::FileAndFolder)[6..].starts_with("audit log"));
         let line = told_to_a_user(&file, PathRequirement::FilesBeside);

@@ -67,7 +67,7 @@ pub fn find_delivered_row_stores<'a>(
         let mut found = Vec::new();
         for mut notes in NoteStorage::all_for_pipeline(pipeline, state_dir) {
             let has_notes = match notes.list_ids().await {
-                // A pipeline without a clean-up needs no right to read notes.
+                // A pipeline without a cleanup needs no right to read notes.
                 Err(_) if pipeline.cleanup.is_none() => false,
                 ids => !ids?.is_empty(),
             };
@@ -79,7 +79,7 @@ pub fn find_delivered_row_stores<'a>(
             };
             found.push(Leftover::new(
                 LeftoverKind::Notes,
-                format!("the clean-up's notes in {place}"),
+                format!("the cleanup's delivery records in {place}"),
                 Ok(StoreRemoval::Notes(Box::new(notes))),
             ));
         }
@@ -133,8 +133,8 @@ fn list_file_names(state_dir: &Path) -> Vec<String> {
     names
 }
 
-/// The pipeline's files in the state folder, with the checkpoint last. Names are compared whole, because `orders.*` would
-/// also match the files of `orders.eu`.
+/// The pipeline's files in the state directory, with the checkpoint last. Names are compared whole, because `orders.*`
+/// would also match the files of `orders.eu`.
 pub fn find_state_files(pipeline: &str, state_dir: &Path) -> Vec<Leftover<StoreRemoval>> {
     let path_of = |kind: StateFileKind| kind.path(state_dir, pipeline);
     let mut paths = Vec::from(StateFileKind::ONE_LINE_FILES.map(path_of));
@@ -170,7 +170,7 @@ pub fn read_checkpoint_copies(state_dir: &Path) -> impl Iterator<Item = Document
     })
 }
 
-/// Whether the pipeline has run with this state folder. A checkpoint on a server is found from any folder.
+/// Whether the pipeline has run with this state directory. A checkpoint on a server is found from any directory.
 pub fn has_pipeline_used_state_folder(pipeline: &str, state_dir: &Path) -> bool {
     let exists = |kind: StateFileKind| kind.path(state_dir, pipeline).is_file();
     exists(StateFileKind::PipelineFile) || StateFileKind::CHECKPOINTS.into_iter().any(exists)

@@ -1,4 +1,4 @@
-//! The names of a pipeline's files in the state folder. Upgrades depend on them, so none may change.
+//! The names of a pipeline's files in the state directory. Upgrades depend on them, so none may change.
 //!
 //! The pipeline file chooses the paths of the dead letters, the audit log and the dispatch log.
 
@@ -21,7 +21,7 @@ pub enum StateFileKind {
     GivenUpEvents,
     /// The rows that replays have sent.
     ReplayedRows,
-    /// A folder with the clean-up's notes.
+    /// A directory with the cleanup's notes.
     CleanupNotes,
     /// The number of uses of a recovery flag after which a start without a flag has followed.
     FlagsRemoved,
@@ -33,7 +33,7 @@ pub enum StateFileKind {
     ForeignSlot,
     /// The position at which a run ended with no event in flight.
     Drained,
-    /// The events that a replica of a target lacks, or that a fail-over has lost.
+    /// The events that a replica of a target lacks, or that a failover has lost.
     Failover,
     /// The absolute path of the file that the pipeline last ran from.
     PipelineFile,
@@ -104,7 +104,7 @@ pub(crate) fn pipeline_of_settled_file(file_name: &str) -> Option<&str> {
     Some(pipeline)
 }
 
-/// Percent-encodes a sink's id for use in a file name, so that the id cannot point to another folder.
+/// Percent-encodes a sink's id for use in a file name, so that the id cannot point to another directory.
 pub(crate) fn encode_for_file_name(sink: &str) -> String {
     let mut name = String::with_capacity(sink.len());
     for byte in sink.bytes() {

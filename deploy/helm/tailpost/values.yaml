@@ -40,7 +40,7 @@ persistence:
   size: 1Gi
   storageClass: ""
 
-# More volumes, and their mounts in tailpost's container, as in a pod. A pipeline file's `schemas` folder is /etc/tailpost/schemas.
+# More volumes, and their mounts in tailpost's container, as in a pod. A pipeline file's `schemas` directory is /etc/tailpost/schemas.
 extraVolumes: []
 extraVolumeMounts: []
 # More containers, as in a pod. Make a database's proxy an init container with `restartPolicy: Always` (Kubernetes 1.29 or later).

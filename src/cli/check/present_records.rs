@@ -18,7 +18,7 @@ use tailpost_readers::read_back::{TopicSample, TopicSampler};
 use tailpost_readers::scan::{EventScan, ScanOutcome};
 
 const PARTITIONS: &str = "partitions";
-const REPEATS: &str = "repeats";
+const REPEATS: &str = "duplicates";
 const MAX_COUNT: Duration = Duration::from_secs(10);
 const MAX_TOPIC_SEARCH: Duration = Duration::from_secs(5);
 
@@ -129,7 +129,7 @@ fn check_matching_topics(
             "the partitioner fits the keys of {} that the file can name",
             count_of(fitting, "topics")
         ),
-        _ => format!("not compared for {unread} of the possible topics, for lack of time or rights"),
+        _ => format!("not compared for {unread} of the possible topics, for lack of time or ACLs"),
     };
     Some(Finding::good(PARTITIONS, text))
 }

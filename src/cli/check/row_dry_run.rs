@@ -222,7 +222,7 @@ impl ProcessedRows {
                 .map(|field| warn_of_misquoted_field(subject, field)),
         );
         if self.has_repeated_id {
-            let text = diagnosis!("two events have the same id, so a target or a consumer drops one as a repeat")
+            let text = diagnosis!("two events have the same id, so a target or a consumer drops one as a duplicate")
                 .with_remedy("name a unique column in `columns.event_id`, or `null` for ids from the log");
             findings.push(Finding::bad(subject, text));
         }
@@ -353,7 +353,7 @@ fn check_non_outbox_table_config(pipeline: &Pipeline, sample: &TableSample, subj
             && !is_prefix(pattern.as_str())
             && pattern.matches_table_with_case(table.name_case, &table.schema, &table.name)
     }) {
-        let text = diagnosis!("an outbox processor names it, but the source reads it as an ordinary table")
+        let text = diagnosis!("an outbox processor names it, but the source reads it as a captured table")
             .with_remedy("move it from `tables` to `outbox.tables` of the source");
         findings.push(Finding::bad(subject, text));
     }

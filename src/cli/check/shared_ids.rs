@@ -49,10 +49,10 @@ pub(super) fn find_shared_ids(outboxes: &[CountedOutbox]) -> Option<Finding> {
     })?;
     let text = diagnosis!(
         "`{one}` and `{other}` each count their own ids, and can share a topic, so a consumer may drop events as \
-         repeats"
+         duplicates"
     )
-    .with_remedy(format!(
-        "set `columns.event_id` to `{{from: [source.schema, source.table, id]}}`, with the name of your id column"
-    ));
+    .with_remedy(
+        "set `columns.event_id` to `{from: [source.schema, source.table, id]}`, with the name of your id column",
+    );
     Some(Finding::warning("event ids", text))
 }

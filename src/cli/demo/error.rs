@@ -14,13 +14,13 @@ use super::database::RequiredServerPrograms;
 #[derive(Debug, thiserror::Error, Failure)]
 pub(super) enum DemoError {
     #[error(
-        "cannot find the {} server programs ({}): {}; or set {} to the folder that contains them",
+        "cannot find the {} server programs ({}): {}; or set {} to the directory that contains them",
         wanted.name, wanted.programs, wanted.install, wanted.variable
     )]
     NoPrograms { wanted: &'static RequiredServerPrograms },
     #[error(
-        "{} is `{}`, but the {} server programs ({}) are not in that folder: set the variable to the folder that \
-         contains them",
+        "{} is `{}`, but the {} server programs ({}) are not in that directory: set the variable to the directory \
+         that contains them",
         wanted.variable, path.display(), wanted.name, wanted.programs
     )]
     NotItsPrograms {
@@ -29,7 +29,7 @@ pub(super) enum DemoError {
     },
     #[error(
         "{} in `{}` has version {found}, but the demo needs {}.{} or later: install a newer version, or set {} to the \
-         folder of a newer version",
+         directory of a newer version",
         wanted.name, path.display(), wanted.oldest.0, wanted.oldest.1, wanted.variable
     )]
     OldPrograms {
@@ -42,14 +42,14 @@ pub(super) enum DemoError {
          it: run the demo as an ordinary user"
     )]
     NoServerUser,
-    #[error("cannot create a temporary folder in `{}` (set TMPDIR to a writable folder)", parent.display())]
+    #[error("cannot create a temporary directory in `{}` (set TMPDIR to a writable directory)", parent.display())]
     Folder { parent: PathBuf, source: io::Error },
     #[error(
-        "cannot find a suitable temporary folder: the database server's user must have access to the folder, and its \
-         path must be shorter than {limit} bytes; set TMPDIR to such a folder"
+        "cannot find a suitable temporary directory: the database server's user must have access to the directory, \
+         and its path must be shorter than {limit} bytes; set TMPDIR to such a directory"
     )]
     NoFolder { limit: usize },
-    #[error("cannot remove the temporary folder `{}`", path.display())]
+    #[error("cannot remove the temporary directory `{}`", path.display())]
     FolderStays { path: PathBuf, source: io::Error },
     #[error("cannot {action}")]
     Io { action: &'static str, source: io::Error },

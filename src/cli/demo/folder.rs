@@ -1,4 +1,4 @@
-//! The demo's temporary folder, and the user that the database server runs as in it.
+//! The demo's temporary directory, and the user that the database server runs as in it.
 
 use std::env;
 use std::fs::{self, DirBuilder};
@@ -8,8 +8,8 @@ use std::process::{Command, Stdio};
 
 use super::error::DemoError;
 
-/// The maximum length of the demo folder's path. It leaves room for a Unix socket, whose path is limited to 107 bytes
-/// on Linux and 103 on macOS.
+/// The maximum length of the demo directory's path. It leaves room for a Unix socket, whose path is limited to 107
+/// bytes on Linux and 103 on macOS.
 const LONGEST: usize = 80;
 
 /// The operating system user that runs the database server when the demo runs as root.
@@ -19,8 +19,8 @@ pub(super) struct ServerOsUser {
     pub(super) gid: u32,
 }
 
-/// The demo's temporary folder, which only the database server's user and root can enter. Dropping this value removes
-/// the folder.
+/// The demo's temporary directory, which only the database server's user and root can enter. Dropping this value
+/// removes the directory.
 #[derive(Debug)]
 pub(super) struct DemoFolder {
     path: PathBuf,
@@ -28,7 +28,7 @@ pub(super) struct DemoFolder {
 }
 
 impl DemoFolder {
-    /// Creates the temporary folder for the server's socket and data, the relay's state, and the logs of both.
+    /// Creates the temporary directory for the server's socket and data, the relay's state, and the logs of both.
     pub(super) fn new() -> Result<Self, DemoError> {
         let mut refused = None;
         for parent in [env::temp_dir(), PathBuf::from("/tmp"), PathBuf::from("/var/tmp")] {
@@ -42,8 +42,8 @@ impl DemoFolder {
         Err(refused.unwrap_or(DemoError::NoFolder { limit: LONGEST }))
     }
 
-    /// Creates the demo's folder in `parent`. Returns `None` if the path is too long for a socket, or the server's user
-    /// cannot reach it.
+    /// Creates the demo's directory in `parent`. Returns `None` if the path is too long for a socket, or the server's
+    /// user cannot reach it.
     fn create_in_if_usable(parent: &Path) -> Result<Option<Self>, DemoError> {
         let failed = |source| DemoError::Folder {
             parent: parent.to_owned(),
@@ -57,7 +57,7 @@ impl DemoFolder {
         }
         DirBuilder::new().mode(0o700).create(&path).map_err(failed)?;
         let mut folder = Self { path, user: None };
-        // The new folder's owner is the current user, so this tests whether the demo runs as root.
+        // The new directory's owner is the current user, so this tests whether the demo runs as root.
         if fs::metadata(&folder.path).map_err(failed)?.uid() == 0 {
             let user = find_server_user()?;
             if !can_user_access_folder(user, &parent) {
@@ -78,7 +78,7 @@ impl DemoFolder {
         self.user
     }
 
-    /// Removes the folder. Unlike dropping this value, it reports a failure.
+    /// Removes the directory. Unlike dropping this value, it reports a failure.
     pub(super) fn remove(self) -> Result<(), DemoError> {
         fs::remove_dir_all(&self.path).map_err(|source| DemoError::FolderStays {
             path: self.path.clone(),
@@ -89,7 +89,8 @@ impl DemoFolder {
 
 impl Drop for DemoFolder {
     fn drop(&mut self) {
-        // Ignore errors: either `remove` has already deleted the folder, or the demo is exiting with another failure.
+        // Ignore errors: either `remove` has already deleted the directory, or the demo is exiting with another
+        // failure.
         let _ = fs::remove_dir_all(&self.path);
     }
 }
@@ -139,9 +140,9 @@ mod tests {
 
     #[test]
     fn another_user_cannot_enter_a_folder_whose_parent_is_private() {
-        let folder = tempfile::tempdir().expect("a folder");
+        let folder = tempfile::tempdir().expect("a directory");
         let inner = folder.path().join("inner");
-        fs::create_dir(&inner).expect("a folder");
+        fs::create_dir(&inner).expect("a directory");
         let nobody_we_know = ServerOsUser {
             uid: 4_000_000,
             gid: 4_000_000,
@@ -155,7 +156,7 @@ mod tests {
 
     #[test]
     fn the_folder_is_deleted_on_drop() {
-        let folder = DemoFolder::new().expect("a folder");
+        let folder = DemoFolder::new().expect("a directory");
         let path = folder.path().to_owned();
         fs::write(path.join("file"), "text").expect("a file");
         drop(folder);

@@ -1,8 +1,8 @@
 //! `tailpost demo`: a self-contained demonstration of the path from a database commit to Kafka.
 //!
-//! It runs a private database server in a temporary folder, librdkafka's mock broker in this process, and the relay as
-//! a separate process that can be killed. Each belongs to a value that cleans up when dropped. So all three stop and
-//! the folder is removed when the demo ends, even after a failure or Ctrl-C.
+//! It runs a private database server in a temporary directory, librdkafka's mock broker in this process, and the relay
+//! as a separate process that can be killed. Each belongs to a value that cleans up when dropped. So all three stop and
+//! the directory is removed when the demo ends, even after a failure or Ctrl-C.
 
 mod broker;
 mod count;
@@ -39,7 +39,7 @@ pub(super) fn run(arguments: &DemoArguments) -> ExitCode {
     match runtime.block_on(run_demo_until_signal(arguments.db)) {
         Ok(true) => super::SUCCESS,
         Ok(false) => {
-            complain!("demo interrupted; its processes were stopped and its temporary folder was removed");
+            complain!("demo interrupted; its processes were stopped and its temporary directory was removed");
             ExitCode::from(super::FAILURE)
         }
         Err(error) => {

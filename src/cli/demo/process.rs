@@ -157,7 +157,8 @@ impl Drop for ChildProcess {
     }
 }
 
-/// Formats the last lines of a process's log for an error message, because the log is deleted with the demo's folder.
+/// Formats the last lines of a process's log for an error message, because the log is deleted with the demo's
+/// directory.
 fn read_log_tail(what: &str, log: &Path) -> String {
     let text = fs::read(log).unwrap_or_default();
     let text = String::from_utf8_lossy(&text);

@@ -36,7 +36,7 @@ pub(super) struct RelayProcess {
 }
 
 impl DemoRelay {
-    /// Writes the pipeline file into the demo's folder. Does not start the relay yet.
+    /// Writes the pipeline file into the demo's directory. Does not start the relay yet.
     pub(super) fn new(
         folder: &Path,
         script: &'static DemoScript,

@@ -39,7 +39,7 @@ const ARRIVAL_TIMEOUT: Duration = Duration::from_secs(30);
 const SAVE_TIMEOUT: Duration = Duration::from_secs(30);
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Everything that the demo starts. The field order is the drop order, from the relay down to the folder.
+/// Everything that the demo starts. The field order is the drop order, from the relay down to the directory.
 #[derive(Debug)]
 pub(super) struct DemoResources {
     running: Option<RelayProcess>,
@@ -97,7 +97,7 @@ impl DemoResources {
         self.run_relay_crash_step(printer, &mut application).await
     }
 
-    /// Stops all of the demo's processes, removes its folder, and prints that nothing is left.
+    /// Stops all of the demo's processes, removes its directory, and prints that nothing is left.
     pub(super) fn tear_down(self, printer: &DemoPrinter) -> Result<(), DemoError> {
         let Self {
             running,
@@ -300,11 +300,9 @@ fn print_delivery_totals(printer: &DemoPrinter, count: &DeliveryCounter) -> Resu
         Some(verdict.out_of_order == 0),
         "per key",
     )?;
-    printer.fingerprint_count("doubled", verdict.doubled, None, "")?;
+    printer.fingerprint_count("duplicates", verdict.doubled, None, "")?;
     printer.print_blank_line()?;
-    printer.print_text(
-        "\"doubled\" counts duplicates. Delivery is at least once: the checkpoint is saved once a second,",
-    )?;
+    printer.print_text("Duplicates are expected. Delivery is at least once: the checkpoint is saved once a second,")?;
     printer.print_text("and after a crash the relay sends all records since the last checkpoint again.")?;
     printer.print_text("A duplicate has the same df-event-id header as the original, so a consumer can detect it.")?;
     if verdict.has_no_delivery_faults() {

@@ -81,8 +81,8 @@ struct DlqStoreArguments {
     /// default is the name in the pipeline file.
     #[arg(long, value_name = "NAME", hide_short_help = true)]
     pipeline: Option<String>,
-    /// Work on the events that `give-up --stopped` has put aside while the pipeline file had no `spec.dead_letter`. This is
-    /// the default until the file has that key.
+    /// Work on the events that `give-up --stopped` has dead-lettered while the pipeline file had no `spec.dead_letter`.
+    /// This is the default until the file has that key.
     #[arg(long, hide_short_help = true)]
     given_up: bool,
 }
@@ -97,7 +97,7 @@ impl DlqStoreArguments {
             return given_up::with_given_up_events_store_of(&owner, pipeline);
         }
         if has_file {
-            complain!("note: the state folder also has a file of given-up events; --given-up works on that file");
+            complain!("note: the state directory also has a file of given-up events; --given-up works on that file");
         }
         pipeline
     }

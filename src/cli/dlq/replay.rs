@@ -358,15 +358,15 @@ impl<'a, 'p> DeadLetterReplayer<'a, 'p> {
             self.send_group().await?;
         }
         match remade.map_err(|why| DlqError::Schema { id, why })? {
-            RebuildOutcome::LeftOut(why) => self.leave_out_dead_letter(id, why.into()),
+            RebuildOutcome::LeftOut(why) => self.leave_out_dead_letter(id, why),
             RebuildOutcome::Invalid(why) => {
                 let was_masked = letter
                     .unprocessed_event()
                     .is_some_and(|stored| was_refused_after_masking(&stored));
                 let why = if was_masked {
-                    with_remedy_for_masked_event(why.into())
+                    with_remedy_for_masked_event(why)
                 } else {
-                    why.into()
+                    why
                 };
                 if arguments.dry_run {
                     return self.count_and_print_failure(id, &why);
@@ -475,8 +475,8 @@ impl<'a, 'p> DeadLetterReplayer<'a, 'p> {
         };
         let why = match delivery {
             ReplayDelivery::Acked if sender.dropped_duplicate_count() > repeats => Some(
-                "the target dropped it as a repeat, because it has seen its id: if that was another event, \
-                 replay it after the target's deduplication window"
+                "the target dropped it as a duplicate, because it has seen its id: if that was another event, replay \
+                 it after the target's deduplication window"
                     .into(),
             ),
             ReplayDelivery::Acked => None,
@@ -510,7 +510,7 @@ impl<'a, 'p> DeadLetterReplayer<'a, 'p> {
         })
     }
 
-    /// Lets the clean-up delete the row of an event that has arrived where it belongs.
+    /// Lets the cleanup delete the row of an event that has arrived where it belongs.
     fn release_row_for_cleanup(&self, sink: usize, letter: &StoredDeadLetter, record: &Record) {
         let pipeline = &self.sinks[sink].pipeline;
         let row = letter

@@ -139,7 +139,7 @@ impl PipelineFileDraft {
             sink.set(
                 "id_prefix",
                 text_node_with_dollars_escaped(&self.id_prefix),
-                "the target drops repeated ids: change this for each further database, and after a TRUNCATE",
+                "the target deduplicates by id: change this for each further database, and after a TRUNCATE",
             );
         }
         let store = single_key_mapping(

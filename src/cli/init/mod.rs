@@ -54,7 +54,7 @@ pub(super) struct InitArguments {
     /// The database, with the role that the pipeline will use. URLs of Prisma, JDBC, SQLAlchemy and Rails work too.
     dsn: String,
     #[arg(long, value_name = "TARGET", help = "Where the events go, such as kafka://HOST:9092. --help lists all targets", long_help = format!(
-        "Where the events go: {}. Kafka can have a login and options, as in \
+        "Where the events go: {}. Kafka can have credentials and options, as in \
          'kafka://USER:PASSWORD@HOST:9093?auth=plain&ca=ca.pem&registry=https://USER:PASSWORD@HOST'",
         target::FORMS
     ))]
@@ -256,7 +256,8 @@ async fn look_at_topics(
         SinkConfig::Kafka(kafka) => {
             let Some(rows) = read_newest_rows(&guess).await else {
                 dialogue.add_warning(
-                    "The records are guessed from the table alone, because the role lacks some of the rights that a pipeline needs.",
+                    "The records are guessed from the table alone, because the role lacks some of the privileges that \
+                     a pipeline needs.",
                 );
                 return Ok(TopicLook::NeedsRows);
             };

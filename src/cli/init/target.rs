@@ -159,7 +159,7 @@ impl SinkTarget {
             written = format!("${{{prefix}{}}}", variable.name);
             target.variables.push(variable);
             target.warning = is_template
-                .then_some("The URL has a login, so it is in a variable, where its fields are not filled in.");
+                .then_some("The URL has credentials, so it is in a variable, where its fields are not filled in.");
         } else if url.contains('?') || has_token {
             target.warning =
                 Some("The URL has fields, so it is in this file. Replace any secret in it by ${env:NAME}.");

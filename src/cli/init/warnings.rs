@@ -59,7 +59,7 @@ pub(super) fn add_target_and_start_warnings(
         (Some(_), _) if draft.switch.has_run => dialogue.add_warning(LATE_BACKFILL),
         (_, FirstStart::NewSlot) => {}
         (Some(_), _) => dialogue.add_note(
-            "Keep the state folder. Without it, a start backfills again, and misses the rows deleted by then.",
+            "Keep the state directory. Without it, a start backfills again, and misses the rows deleted by then.",
         ),
         (None, FirstStart::WholeLog) => {
             dialogue
@@ -77,7 +77,7 @@ fn has_checkpoint_file(name: &str) -> bool {
     usual_state_folder().join(format!("{name}.json")).exists()
 }
 
-/// Looks in the usual state folder for a pipeline that `init` has written for this outbox and another target.
+/// Looks in the usual state directory for a pipeline that `init` has written for this outbox and another target.
 pub(super) fn warn_of_pipelines_on_same_outbox(outbox_name: &str, name: &str, dialogue: &mut UserDialogue) {
     for entry in std::fs::read_dir(usual_state_folder()).into_iter().flatten().flatten() {
         let file_name = entry.file_name();

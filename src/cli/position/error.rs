@@ -33,7 +33,7 @@ pub(super) enum PositionError {
     )]
     Foreign { found: String, expected: String },
     #[error(
-        "setting the position skips or repeats the events between the saved position and the new position: pass \
+        "setting the position skips or duplicates the events between the saved position and the new position: pass \
          --accept-gap to confirm"
     )]
     GapNotAccepted,

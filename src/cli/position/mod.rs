@@ -60,7 +60,7 @@ enum PositionCommand {
              refuses to start with two checkpoints."
     )]
     Import(ImportArguments),
-    /// Set the position by hand, which skips or repeats the events between the old and the new position. Stop the
+    /// Set the position by hand, which skips or duplicates the events between the old and the new position. Stop the
     /// pipeline first.
     #[command(
         after_help = "Example:\n  tailpost position set pipelines/orders-postgres.yaml --lsn 16/B374D848 --accept-gap\n  \

@@ -29,7 +29,7 @@ pub(crate) struct GiveUpArguments {
     #[arg(value_name = "EVENT")]
     event: String,
     /// Ask no process: run the stopped pipeline up to the event, and store it as a dead letter. EVENT must be a position.
-    /// Without `spec.dead_letter`, the event goes into a file in the state folder.
+    /// Without `spec.dead_letter`, the event goes into a file in the state directory.
     #[arg(long)]
     stopped: bool,
     /// Print one JSON document instead of text.

@@ -1,4 +1,4 @@
-//! Gives up an event of a stopped pipeline, and keeps it in the state folder if the pipeline stores no dead letters.
+//! Gives up an event of a stopped pipeline, and keeps it in the state directory if the pipeline stores no dead letters.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -27,7 +27,7 @@ pub(super) enum StoppedGiveUpError {
     #[error("the pipeline has no checkpoint, so no event waits there")]
     #[remedy("check --state-dir")]
     NoCheckpoint,
-    #[error("the pipeline has not run with this state folder, so it would not find the dead letter there")]
+    #[error("the pipeline has not run with this state directory, so it would not find the dead letter there")]
     #[remedy("check --state-dir, or set `spec.dead_letter` to a store on a server")]
     OtherStateFolder,
     #[error("another instance is running the pipeline")]
@@ -38,12 +38,12 @@ pub(super) enum StoppedGiveUpError {
     NoTransactionalStore,
     #[error("the pipeline did not come to an event at `{0}`")]
     #[remedy(
-        "mend any fault above, and give the position from the latest halt. `tailpost dlq list` shows the events that \
+        "fix any fault above, and give the position from the latest halt. `tailpost dlq list` shows the events that \
          are given up already"
     )]
     NotReached(String),
     #[error("the checkpoint is still before the event")]
-    #[remedy("mend the fault above, and run the command again")]
+    #[remedy("fix the fault above, and run the command again")]
     NotSaved,
     #[error("the event was passed without a dead letter, because the pipeline file skips it")]
     Skipped,
@@ -93,7 +93,7 @@ pub(super) async fn run_pipeline_to_give_up_event(
         read_ahead: ReadAhead::default(),
     };
     tokio::select! {
-        biased; // a finished run has logged its own failure, and a stand-by has written nothing
+        biased; // a finished run has logged its own failure, and a standby instance has written nothing
         _ = Box::pin(supervisor::run(pipeline, file.path, options, Arc::clone(&status), stop)) => {}
         () = wait_until_pipeline_is_standby(&status) => return Err(StoppedGiveUpError::Running),
     }

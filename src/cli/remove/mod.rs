@@ -30,8 +30,8 @@ pub(super) struct RemoveArguments {
     /// lost. A running pipeline is refused even so.
     #[arg(long, hide_short_help = true)]
     force: bool,
-    /// Go on although the events of an earlier gap or of an optional sink, or rows that the clean-up keeps, may be unsent.
-    /// All other checks apply.
+    /// Go on although the events of an earlier gap or of an optional sink, or rows that the cleanup keeps, may be
+    /// unsent. All other checks apply.
     #[arg(long, hide_short_help = true)]
     accept_gap: bool,
     /// Also delete the pipeline's control topic in this group.

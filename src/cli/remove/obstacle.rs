@@ -5,7 +5,7 @@ use tailpost_core::report::{Diagnosis, Failure};
 #[derive(Debug, thiserror::Error, Failure)]
 pub(super) enum RemovalObstacle {
     #[error("the pipeline is running: {0}")]
-    #[remedy("stop all its instances, or move its file out of their folder and reload")]
+    #[remedy("stop all its instances, or move its file out of their directory and reload")]
     Running(String),
     #[error("events wait in the log: {count}")]
     #[remedy("send them with `{run} --once --http off`. With --force they are lost")]
@@ -18,7 +18,7 @@ pub(super) enum RemovalObstacle {
     #[error("the backfill is not complete")]
     #[remedy("let the pipeline finish it. With --force the other rows are not sent")]
     InBackfill,
-    #[error("the clean-up keeps rows without a note of their delivery: {count}")]
+    #[error("the cleanup keeps rows without a delivery record: {count}")]
     #[remedy(
         "send them with `{replay} --kept`. If another replay has sent them, or to leave them unsent, add --accept-gap"
     )]
@@ -35,17 +35,17 @@ pub(super) enum RemovalObstacle {
     #[error("no checkpoint shows that the pipeline has sent all its events")]
     #[remedy("check --state-dir. If the state is lost, run the pipeline once. After an earlier `remove`, add --force")]
     NoCheckpoint,
-    #[error("the pipeline has not run with this state folder, so dead letters may wait in another")]
-    #[remedy("check --state-dir. If it has no lasting folder, run it once with this one")]
+    #[error("the pipeline has not run with this state directory, so dead letters may wait in another")]
+    #[remedy("check --state-dir. If it has no lasting directory, run it once with this one")]
     OtherStateFolder,
     #[error("the state belongs to `{0}`, which has a pipeline of the same name")]
     #[remedy("give that file to remove its pipeline. If this file is an unused copy, just delete it")]
     OtherFile(String),
     #[error("cannot tell whether {what}: {cause}")]
-    #[remedy("mend that first, or take the risk with --force")]
+    #[remedy("fix that first, or take the risk with --force")]
     Unknown { what: &'static str, cause: String },
     #[error("cannot tell whether events wait: {0}")]
-    #[remedy("mend that before the next run, which may skip those events. With --force they are lost")]
+    #[remedy("fix that before the next run, which may skip those events. With --force they are lost")]
     NotCaptured(String),
     #[error("cannot remove {what}: {}", cause.cause())]
     Failed { what: String, cause: Diagnosis },

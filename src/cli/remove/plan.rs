@@ -228,7 +228,7 @@ impl<'a> RemovalPlan<'a> {
         }
         let local_process = || {
             PipelinePresence::is_registered_as_running(state_dir, &pipeline.name)
-                .then(|| "a process has it with this state folder".to_owned())
+                .then(|| "a process has it with this state directory".to_owned())
         };
         self.obstacles
             .extend(database.reader.or_else(local_process).map(RemovalObstacle::Running));
@@ -321,7 +321,7 @@ impl<'a> RemovalPlan<'a> {
         let chosen = &self.arguments.pipeline;
         let (mut context, keeping) = sources::cleanup_of(pipeline, chosen.state_dir(), &new_pipeline_status(pipeline))?;
         let _keeping = AbortOnDropHandle::new(tokio::spawn(keeping));
-        let unknown = |cause| RemovalObstacle::could_not_check("the clean-up keeps unsent rows", cause);
+        let unknown = |cause| RemovalObstacle::could_not_check("the cleanup keeps unsent rows", cause);
         let rows = match KeptRowSet::read(context.clone()).await {
             Ok(rows) => rows,
             Err(error) => return Some(unknown(error.diagnosis())),
@@ -477,7 +477,7 @@ impl<'a> RemovalPlan<'a> {
             .push(Leftover::new(LeftoverKind::DeadLetters, description, removal));
     }
 
-    /// Names the file, because the state folder no longer resolves the pipeline's name by then.
+    /// Names the file, because the state directory no longer resolves the pipeline's name by then.
     fn format_command_for_after_removal(&self, command: &str) -> String {
         format!(
             "tailpost {command} {}",

@@ -1,4 +1,5 @@
-//! Tells the clean-up which rows the sink has: those that the replay has sent, and those that it has found in the target.
+//! Tells the cleanup which rows the sink has: those that the replay has sent, and those that it has found in the
+//! target.
 
 use std::collections::HashSet;
 use std::path::Path;
@@ -30,7 +31,7 @@ pub(super) struct ReplayEvidence {
 }
 
 impl ReplayEvidence {
-    /// `None` if there is no clean-up, or the leading sink's acknowledgements prove nothing.
+    /// `None` if there is no cleanup, or the leading sink's acknowledgements prove nothing.
     pub(super) fn new(pipeline: &Pipeline, state_dir: &Path, is_dry_run: bool) -> Option<Self> {
         Some(Self {
             sink: ReplayedSink::leading(pipeline)?,

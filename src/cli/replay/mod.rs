@@ -60,11 +60,11 @@ pub(super) struct ReplayArguments {
     /// routing key or EXCHANGE/ROUTING_KEY.
     #[arg(long, value_name = "TARGET", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     to: Option<String>,
-    /// Send only the rows that the clean-up keeps, and that the target is not known to have. Implies --from rows
+    /// Send only the rows that the cleanup keeps, and that the target is not known to have. Implies --from rows
     /// and --before-start. It needs no --since.
     #[arg(long)]
     kept: bool,
-    /// With --kept: let the clean-up also delete the rows that a filter drops. Their events are never sent.
+    /// With --kept: let the cleanup also delete the rows that a filter drops. Their events are never sent.
     #[arg(long, requires = "kept", hide_short_help = true)]
     accept_filtered: bool,
     /// With --id, --ids or --kept: send an event even if it erases a newer record of its key in a compacted topic.
@@ -253,7 +253,7 @@ impl ReplayArguments {
     fn report_filtered_events(&self, count: u64) {
         if self.accept_filtered {
             complain!(
-                "note: a filter dropped {events}, and the clean-up may delete {their_rows}",
+                "note: a filter dropped {events}, and the cleanup may delete {their_rows}",
                 events = count_of(count, "events"),
                 their_rows = agree(count, "its row", "their rows")
             );

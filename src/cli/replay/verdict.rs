@@ -100,7 +100,7 @@ impl ReplaySummary {
                 "the target dropped {events} as {repeats}, because it had seen {their_ids}: wait until its \
                  deduplication window is over, or replay with a copy of the file that has another `id_prefix`",
                 events = count_of(dropped, "more events"),
-                repeats = agree(dropped, "a repeat", "repeats"),
+                repeats = agree(dropped, "a duplicate", "duplicates"),
                 their_ids = agree(dropped, "the id", "their ids")
             ));
         }

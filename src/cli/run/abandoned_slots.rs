@@ -1,7 +1,7 @@
 //! Warns of the slots that deleted pipeline files have left behind.
 //!
-//! The state folder names each pipeline's file and slot, so the warning also comes after a restart. It ends when a source of
-//! this process shows that the slot is gone or has a reader.
+//! The state directory names each pipeline's file and slot, so the warning also comes after a restart. It ends when a
+//! source of this process shows that the slot is gone or has a reader.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;

@@ -65,7 +65,7 @@ pub(super) struct RunArguments {
     #[arg(long, conflicts_with = "group")]
     once: bool,
     /// Start, restart and stop pipelines when their files change. Without this option, only SIGHUP and `tailpost reload`
-    /// do that. Also wait for a missing table, right or setting, instead of exiting.
+    /// do that. Also wait for a missing table, privilege or setting, instead of exiting.
     #[arg(long, conflicts_with = "once")]
     watch: bool,
     /// For a development database: wait for it, and start afresh after each reset. Keeps no position, so events can be lost.

@@ -99,7 +99,7 @@ impl FileWatcher {
         })
     }
 
-    /// Returns `None` unless a secret file of a denied pipeline or a stand-by has changed.
+    /// Returns `None` unless a secret file of a denied pipeline or a standby instance has changed.
     async fn reload_if_secrets_changed(&self) -> Option<ReloadedFiles> {
         let mut pipeline_registry = self.pipeline_registry.borrow().clone();
         pipeline_registry

@@ -232,7 +232,7 @@ impl EventSelection {
     ) -> ReplayOrigin {
         let source = &pipeline.source;
         let done = gaps.words.done;
-        // The clean-up has deleted no row from this time on.
+        // The cleanup has deleted no row from this time on.
         let mut cleaned_until_us = if kept.is_some() { i64::MAX } else { i64::MIN };
         if let (Some(cleanup), None) = (&pipeline.cleanup, &kept) {
             let now_us = Timestamp::now().as_microsecond();
@@ -242,8 +242,8 @@ impl EventSelection {
             cleaned_until_us = RetentionWindow::from_previous_and_retention_time(earlier, cleanup.after, now_us)
                 .retention_start_us(now_us);
             let cause = format!(
-                "the clean-up deletes older rows (`cleanup.after` is {}). `replay --kept` sends the undelivered rows that it \
-                 has kept",
+                "the cleanup deletes older rows (`cleanup.after` is {}). `replay --kept` sends the undelivered rows \
+                 that it has kept",
                 format_duration(cleanup.after)
             );
             gaps.fail_if_range_starts_too_early(

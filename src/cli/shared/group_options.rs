@@ -115,8 +115,8 @@ pub(in crate::cli) fn warnings_about_local_state(pipeline: &Pipeline) -> impl It
         ),
         (
             pipeline.has_stateful_validation_rules(),
-            "sequence numbers and idempotency keys stay on the machine: the next machine learns them again, \
-             and misses a gap or a repeat that spans the move"
+            "sequence numbers and idempotency keys stay on the machine: the next machine learns them again, and \
+             misses a gap or a duplicate that spans the move"
                 .into(),
         ),
         (

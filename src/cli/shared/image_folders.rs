@@ -1,10 +1,10 @@
-//! The folders of the container images, in which a command has no shell and cannot change its working folder.
+//! The directories of the container images, in which a command has no shell and cannot change its working directory.
 
 use std::path::{Path, PathBuf};
 use std::{env, fs};
 
 pub(super) const PIPELINES_FOLDER: &str = "/etc/tailpost";
-/// The working folder, and the value of `TAILPOST_STATE_DIR`.
+/// The working directory, and the value of `TAILPOST_STATE_DIR`.
 const VOLUME: &str = "/var/lib/tailpost";
 
 fn is_in_image() -> bool {
@@ -22,7 +22,8 @@ pub(super) fn with_mounted_file(given: &Path) -> PathBuf {
 }
 
 /// Earlier images did not set `TAILPOST_STATE_DIR`, so a `run` without `--state-dir` has left its state in `./data`.
-/// Returns the `data` folder if only that folder has state, so that the pipeline finds its checkpoint after an upgrade.
+/// Returns the `data` directory if only that directory has state, so that the pipeline finds its checkpoint after an
+/// upgrade.
 pub(super) fn with_earlier_state(state_dir: PathBuf) -> PathBuf {
     let earlier = state_dir.join("data");
     if state_dir == Path::new(VOLUME) && is_in_image() && !has_state(&state_dir) && has_state(&earlier) {

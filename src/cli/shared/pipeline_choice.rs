@@ -1,4 +1,4 @@
-//! How every command takes a pipeline: as a file, as a folder of files, or by its name.
+//! How every command takes a pipeline: as a file, as a directory of files, or by its name.
 
 use std::collections::BTreeSet;
 use std::env;
@@ -78,13 +78,13 @@ impl OnePipelineArguments {
         code
     }
 
-    /// A command that looks in the wrong folder finds nothing, which can pass for an answer.
+    /// A command that looks in the wrong directory finds nothing, which can pass for an answer.
     pub(in crate::cli) fn report_missing_state_folder(&self) {
         if let Ok(folder) = std::path::absolute(self.state_dir())
             && matches!(folder.try_exists(), Ok(false))
         {
             complain!(
-                "note: the state folder `{}` does not exist; --state-dir or TAILPOST_STATE_DIR names another",
+                "note: the state directory `{}` does not exist; --state-dir or TAILPOST_STATE_DIR names another",
                 folder.display()
             );
         }
@@ -102,7 +102,7 @@ impl OnePipelineArguments {
 /// The arguments of a command that works on the files of any number of pipelines.
 #[derive(Debug, Args)]
 pub(in crate::cli) struct PipelineListArguments {
-    /// Pipeline files, folders with pipeline files, or pipeline names.
+    /// Pipeline files, directories with pipeline files, or pipeline names.
     #[arg(required = true, value_name = "PIPELINE")]
     files_or_names: Vec<PathBuf>,
     #[command(flatten)]
@@ -128,7 +128,7 @@ impl PipelineListArguments {
 /// The arguments that choose among the pipelines of a running process.
 #[derive(Debug, Args)]
 pub(in crate::cli) struct RunningPipelineArguments {
-    /// Pipeline names, pipeline files, or folders such as pipelines/. The default is all pipelines.
+    /// Pipeline names, pipeline files, or directories such as pipelines/. The default is all pipelines.
     #[arg(value_name = "PIPELINE")]
     files_or_names: Vec<PathBuf>,
 }
@@ -140,7 +140,7 @@ impl RunningPipelineArguments {
     }
 }
 
-/// A plain word is a name even if a folder has that name too: `pause orders` must not pause a whole folder.
+/// A plain word is a name even if a directory has that name too: `pause orders` must not pause a whole directory.
 fn resolve_pipeline_names(arguments: &[PathBuf]) -> Result<Vec<String>, ExitCode> {
     let mut names = Vec::new();
     for given in arguments {
@@ -164,7 +164,9 @@ fn resolve_pipeline_names(arguments: &[PathBuf]) -> Result<Vec<String>, ExitCode
 #[derive(Debug, thiserror::Error, Failure)]
 pub(in crate::cli) enum PipelineChoiceError {
     #[error("`{name}` is no file, and no pipeline in {searched} has this name{known}")]
-    #[remedy("give the pipeline's file, or the --state-dir that it runs with, or set {SEARCH_VARIABLE} to its folder")]
+    #[remedy(
+        "give the pipeline's file, or the --state-dir that it runs with, or set {SEARCH_VARIABLE} to its directory"
+    )]
     UnknownName {
         name: String,
         searched: String,
@@ -173,7 +175,7 @@ pub(in crate::cli) enum PipelineChoiceError {
     #[error("several files have a pipeline named `{name}`: {files}")]
     #[remedy("give the file in place of the name")]
     AmbiguousName { name: String, files: String },
-    #[error("{}: the folder has several pipeline files: expected one pipeline file", .0.display())]
+    #[error("{}: the directory has several pipeline files: expected one pipeline file", .0.display())]
     SeveralFiles(PathBuf),
     #[error("{}: no pipeline file can be read there", .0.display())]
     #[remedy("give the pipeline's name, or run `tailpost validate`")]
@@ -200,11 +202,11 @@ fn as_pipeline_name(given: &Path) -> Option<&str> {
         .filter(|text| !is_yaml && !text.contains('/') && !text.starts_with('.'))
 }
 
-/// The file or folder that an argument stands for. An existing path stands for itself.
+/// The file or directory that an argument stands for. An existing path stands for itself.
 pub(in crate::cli) fn resolve_pipeline_path(given: &Path, state_dir: &Path) -> Result<PathBuf, PipelineChoiceError> {
     match as_pipeline_name(given) {
         Some(name) if !given.exists() => find_file_by_pipeline_name(name, state_dir),
-        // An application's folder can have the name of its pipeline.
+        // An application's directory can have the name of its pipeline.
         Some(name) if given.is_dir() && list_files_with_pipeline_names(given, ProcessEnvironment).is_empty() => {
             Ok(find_file_by_pipeline_name(name, state_dir).unwrap_or_else(|_| given.to_owned()))
         }
@@ -212,7 +214,7 @@ pub(in crate::cli) fn resolve_pipeline_path(given: &Path, state_dir: &Path) -> R
     }
 }
 
-/// The file that the pipeline last ran from with this state folder, if that file still has the pipeline.
+/// The file that the pipeline last ran from with this state directory, if that file still has the pipeline.
 pub(in crate::cli) fn pipeline_file_of_last_run(name: &str, state_dir: &Path) -> Option<PathBuf> {
     let path = PathBuf::from(OneLineStateFile::new(state_dir, name, StateFileKind::PipelineFile).read()?);
     list_files_with_pipeline_names(&path, ProcessEnvironment)

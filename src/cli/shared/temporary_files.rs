@@ -1,4 +1,5 @@
-//! Chooses the folder for temporary files. In a container with a read-only root, only the state folder is writable.
+//! Chooses the directory for temporary files. In a container with a read-only root, only the state directory is
+//! writable.
 
 use std::path::PathBuf;
 use std::{env, iter};
@@ -6,7 +7,7 @@ use std::{env, iter};
 use clap::ArgMatches;
 use rustix::fs::{Access, access};
 
-/// Points `TMPDIR`, which SQLite also reads, to the command's state folder if the usual folder is not writable.
+/// Points `TMPDIR`, which SQLite also reads, to the command's state directory if the usual directory is not writable.
 #[expect(unsafe_code, reason = "no safe function sets an environment variable")]
 pub(in crate::cli) fn fall_back_on_state_folder(matches: &ArgMatches) {
     let mut commands = iter::successors(Some(matches), |command| Some(command.subcommand()?.1));

@@ -24,7 +24,8 @@ use super::shared::pipeline_choice::{StateFolderArgument, narrow_pipeline_to_sin
 
 #[derive(Debug, Args)]
 pub(super) struct TestArguments {
-    /// Test files, or folders with files named NAME.test.yaml. A pipeline's file or name stands for the test file beside it.
+    /// Test files, or directories with files named NAME.test.yaml. A pipeline's file or name stands for the test file
+    /// beside it.
     #[arg(required = true, value_name = "PATH")]
     paths: Vec<PathBuf>,
     #[command(flatten)]

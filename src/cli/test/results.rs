@@ -119,7 +119,7 @@ fn process_event(
 ) -> Result<EventResult, ProcessError> {
     let fetch = async |request: &SchemaRequest| Ok::<_, Infallible>(schemas.answer_query(&request.query));
     let finished = process_to_end(chain, event, fetch).now_or_never();
-    let Ok(processed) = finished.expect("the folder answers at once");
+    let Ok(processed) = finished.expect("the directory answers at once");
     match processed {
         ProcessedEvent::Record(record) => Ok(EventResult::Published(record)),
         ProcessedEvent::Skipped(reason) => Ok(EventResult::skipped(reason)),

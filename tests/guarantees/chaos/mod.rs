@@ -1,7 +1,7 @@
 //! Injects faults at random moments into the run's own servers, and checks that nothing is lost.
 //!
 //! An application commits numbered messages and records which ones it committed ([`workload`]). A seeded [`schedule`]
-//! of faults hits the relay, the broker, the database, the links between them, the state folder and the tables
+//! of faults hits the relay, the broker, the database, the links between them, the state directory and the tables
 //! ([`world`]). Meanwhile, [`watch`] checks that nothing is confirmed before it is saved. Then all faults are repaired,
 //! the backlog drains, and the topic is compared with the committed messages ([`verdict`]).
 //!

@@ -18,7 +18,7 @@ pub enum Fault {
     RestartRelay,
     /// SIGSTOP, and SIGCONT after a while.
     StopRelay,
-    /// Another process with the same state folder is started.
+    /// Another process with the same state directory is started.
     SecondInstance,
     KillBroker,
     RestartBroker,
@@ -32,7 +32,7 @@ pub enum Fault {
     CutBrokerLink,
     HalfOpenBrokerLink,
     SlowBrokerLink,
-    /// Fills the disk of the state folder.
+    /// Fills the disk of the state directory.
     FillDisk,
     /// [`HUGE`] messages in one transaction.
     HugeTransaction,

@@ -28,7 +28,7 @@ pub struct Confirmed {
 pub fn watch_relay(world: &World, mode: Mode, drained: &AtomicBool) {
     let begins_anew = |line: &str| match mode {
         // The code that restarts a process records that rewind itself. A source that reconnects does not rewind.
-        Mode::File => line.contains(" is started again") && !line.contains("source is started again"),
+        Mode::File => line.contains(" is reconnecting") && !line.contains("source is reconnecting"),
         Mode::Topic | Mode::ExactlyOnce => line.contains("checkpoint read"),
     };
     let (mut rewinds, mut after, mut saved) = (0, now_ms(), None);

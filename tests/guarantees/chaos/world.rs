@@ -311,19 +311,19 @@ impl World {
         instance.relay.signal(Signal::CONT);
     }
 
-    /// Starts a second process while the first holds the state folder. The second must exit at once.
+    /// Starts a second process while the first holds the state directory. The second must exit at once.
     fn start_second(&self) {
         let mut instance = self.instance(0);
         if !instance.is_alive() {
             return;
         }
-        // The relay logs this once it has locked the folder.
+        // The relay logs this once it has locked the directory.
         instance.relay.wait_log("heckpoint");
         let mut second = instance.relay.twin();
-        second.expect_error("already runs with the state folder");
+        second.expect_error("already runs with the state directory");
         second.start();
         let code = second.wait_exit(DEADLINE);
-        if code != 1 || second.count_log("already runs with the state folder") != 1 {
+        if code != 1 || second.count_log("already runs with the state directory") != 1 {
             self.violation(format!("a second process ended with {code} and\n{}", second.log()));
         }
     }

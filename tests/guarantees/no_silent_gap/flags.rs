@@ -18,7 +18,7 @@ fn an_accept_gap_flag_left_in_a_helm_chart_accepts_no_second_gap() {
         for _ in 0..2 {
             relay.start_with(&[used]);
             relay.wait_halted(&["is gone", &format!("give {next} ")]);
-            // The next pod has an empty state folder.
+            // The next pod has an empty state directory.
             let _ = std::fs::remove_dir_all(relay.state_dir());
         }
     }

@@ -389,7 +389,9 @@ fn a_stand_by_halts_at_take_over_if_the_shared_checkpoint_is_lost(db: Db) {
     active.start_ready();
     other.start();
     let note = other.checkpoint_file().with_extension("stood-by");
-    eventually(DEADLINE, "the stand-by has seen the pipeline run", || note.exists());
+    eventually(DEADLINE, "the standby instance has seen the pipeline run", || {
+        note.exists()
+    });
     other.sigkill();
     active.sigkill();
     redis.run::<()>(&["FLUSHALL"]);

@@ -93,7 +93,7 @@ fn a_checkpoint_behind_its_slot_halts_until_the_newer_checkpoint_is_put_back() {
     write(&bed, "outbox", 3..=3);
     assert_comes_first(
         &assert_halts(&mut relay, &["ahead of the checkpoint"]),
-        "another state folder",
+        "another state directory",
     );
     fs::write(relay.checkpoint_file(), newer).unwrap();
     relay.run_once();

@@ -72,7 +72,7 @@ impl Outbox {
     }
 }
 
-/// The rows that a pipeline of ordinary tables has published.
+/// The rows that a pipeline of captured tables has published.
 fn rows(bed: &MysqlBed, count: usize) -> Vec<Value> {
     bed.values(count)
         .iter()

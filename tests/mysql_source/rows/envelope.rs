@@ -1,4 +1,4 @@
-//! Rows of ordinary tables in the native envelope: the change, its position, and the record's key.
+//! Rows of captured tables in the native envelope: the change, its position, and the record's key.
 
 use serde_json::{Value, json};
 

@@ -1,4 +1,4 @@
-//! The clean-up leaves the application's own rows and transactions alone.
+//! The cleanup leaves the application's own rows and transactions alone.
 
 use super::{AT_ONCE, bed};
 use crate::support::beds::kept_rows;
@@ -13,7 +13,7 @@ fn a_cascading_foreign_key_blocks_the_clean_up_unless_cascade_is_enabled(db: Db)
     kept_rows::insert(&mut app, 0..1);
     app.run("CREATE TABLE jobs (seq bigint, FOREIGN KEY (seq) REFERENCES events (seq) ON DELETE CASCADE); INSERT INTO jobs VALUES (1)");
     let mut relay = kept_rows::relay(&bed, "{backfill: true}", AT_ONCE);
-    relay.checked(1, &["FAIL  clean-up", "foreign key jobs."]);
+    relay.checked(1, &["FAIL  cleanup", "foreign key jobs."]);
     relay.start_ready();
     relay.wait_log("cleanup.cascade");
     relay.stop();
@@ -42,7 +42,7 @@ fn the_clean_up_continues_past_a_row_protected_by_a_foreign_key_or_a_trigger(db:
     });
     relay.start();
     kept_rows::wait_rows(&bed, "events", 2);
-    relay.wait_log("the clean-up failed");
+    relay.wait_log("the cleanup failed");
 }
 
 #[test]
@@ -72,7 +72,7 @@ fn the_clean_up_never_makes_the_application_a_deadlock_victim(db: Db) {
         relay.start_ready();
         // The transaction takes one earlier row after another, until the count ends the first round.
         let mut rows = (2..99).rev();
-        eventually(DEADLINE, "a round of the clean-up", || {
+        eventually(DEADLINE, "a round of the cleanup", || {
             app.run(&lock.replace('?', &rows.next().unwrap_or(1).to_string()));
             kept_rows::kept(&relay).is_some()
         });

@@ -1,4 +1,4 @@
-//! The clean-up deletes a row only if it has evidence that the target has the row's event.
+//! The cleanup deletes a row only if it has evidence that the target has the row's event.
 
 use super::{AT_ONCE, bed};
 use crate::support::beds::kept_rows;
@@ -25,7 +25,7 @@ fn a_filtered_row_stays_without_an_alert_until_the_file_lets_it_go(db: Db) {
     let file = |cleanup| bed.fill(&kept_rows::pipeline(&bed, "", cleanup).edit("processors: [", filter));
     let mut relay = bed.relay(&file(AT_ONCE));
     relay.checked(0, &["the rows that a filter drops stay"]);
-    // Each run writes a note of its own, which the clean-up joins.
+    // Each run writes a note of its own, which the cleanup joins.
     relay.run_once();
     for rows in [0..3, 3..6, 6..9] {
         kept_rows::insert(&mut bed.app(), rows);
@@ -116,7 +116,7 @@ fn stdout_and_core_nats_show_no_delivery() {
     for sink in ["{type: stdout, config: {}}", &core_nats] {
         let bed = bed(Db::Postgres);
         let mut relay = bed.relay(&kept_rows::pipeline(&bed, "", AT_ONCE).edit(KAFKA_SINK, sink));
-        relay.checked(0, &["warn  clean-up", "cannot tell whether an event has arrived"]);
+        relay.checked(0, &["warn  cleanup", "cannot tell whether an event has arrived"]);
         relay.start_ready();
         kept_rows::insert(&mut bed.app(), 0..3);
         wait_for_rows_and_kept_rows(&bed, &relay, 3, 3);
@@ -164,7 +164,7 @@ fn a_replay_that_fails_for_one_row_counts_for_the_others() {
     assert_eq!(bed.app().text("SELECT id FROM events"), "large");
 }
 
-/// A stopped pipeline with two rows that it has delivered before it had a clean-up.
+/// A stopped pipeline with two rows that it has delivered before it had a cleanup.
 fn relay_with_delivered_kept_rows(bed: &Bed) -> Relay {
     let mut relay = kept_rows::relay(bed, "latest", "");
     relay.run_once();

@@ -8,7 +8,7 @@ use crate::support::relay::Relay;
 use crate::support::target::{Answer, Target};
 use crate::support::{Bed, DEAD_LETTERS, DEADLINE, Db, EditText, over_each};
 
-/// Writes one row, and checks that the clean-up deletes it and keeps this many others.
+/// Writes one row, and checks that the cleanup deletes it and keeps this many others.
 fn assert_keeps(bed: &Bed, relay: &Relay, rows: u64) {
     bed.app()
         .run("INSERT INTO events (seq, id, payload) VALUES (9999, 'last', '1')");

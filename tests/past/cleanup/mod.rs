@@ -33,7 +33,7 @@ fn cleanup_deletes_no_undelivered_row_while_the_target_is_down(db: Db) {
     relay.start_ready();
     let (writer, mut app) = (Writer::start(&bed, 0, false), bed.app());
     reaches(500, "deleted rows", || cleaned(&relay));
-    // A target that hangs leaves the pipeline ready, so only the position holds the clean-up back.
+    // A target that hangs leaves the pipeline ready, so only the position holds the cleanup back.
     target.behave(|_, _| Answer::Hold);
     let first_undelivered = writer.next() + 10;
     let goal = writer.ask_for(5_010);
@@ -122,7 +122,7 @@ fn cleanup_deletes_no_rows_on_a_replica_unless_on_replica_is_set(db: Db) {
         ));
     }
     let mut relay = kept_rows::relay(&bed, "", AT_ONCE);
-    relay.checked(1, &["FAIL  clean-up", "on_replica"]);
+    relay.checked(1, &["FAIL  cleanup", "on_replica"]);
     relay.start_ready();
     kept_rows::insert(&mut bed.app(), 0..3);
     relay.wait_published(3);
@@ -148,7 +148,7 @@ fn the_clean_up_waits_for_a_required_second_sink_and_check_warns_of_an_optional_
         );
         bed.relay(&kept_rows::pipeline(&bed, "", AT_ONCE).edit("'<brokers>'}}]", &format!("'<brokers>'}}}}, {sink}]")))
     };
-    with_second_sink(false).checked(0, &["warn  clean-up", "even if an optional sink (`second`) lacks it"]);
+    with_second_sink(false).checked(0, &["warn  cleanup", "even if an optional sink (`second`) lacks it"]);
     let mut relay = with_second_sink(true);
     relay.start_ready();
     kept_rows::insert(&mut bed.app(), 0..1);
@@ -172,7 +172,7 @@ fn the_clean_up_waits_for_a_required_second_sink_and_check_warns_of_an_optional_
 #[test]
 fn check_reports_a_missing_privilege_or_time_column() {
     let bed = kept_rows::bed(Db::Mysql);
-    kept_rows::relay(&bed, "", "cleanup: {after: 1h}").checked(1, &["FAIL  clean-up: run GRANT SELECT, DELETE ON"]);
+    kept_rows::relay(&bed, "", "cleanup: {after: 1h}").checked(1, &["FAIL  cleanup: run GRANT SELECT, DELETE ON"]);
     kept_rows::relay(&bed, "", "cleanup: {after: 1h, column: at}")
         .checked(1, &["has no column `at`", "cleanup.column"]);
     kept_rows::relay(&bed, "", "cleanup: {after: 1h, column: id}").checked(1, &["is neither a time nor an integer"]);

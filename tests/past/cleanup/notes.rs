@@ -10,7 +10,7 @@ use crate::support::relay::Relay;
 use crate::support::server::OwnServer;
 use crate::support::{Bed, DEADLINE, Db, EditText, eventually, over_each};
 
-/// With this clean-up, an instance writes notes and deletes nothing during a test.
+/// With this cleanup, an instance writes notes and deletes nothing during a test.
 const LATER: &str = "cleanup: {after: 1h}";
 
 /// A pipeline that sends to this server, and keeps its checkpoint there.
@@ -26,7 +26,7 @@ fn limited_nats(limits: &str) -> Nats {
     ))
 }
 
-/// Writes four notes, each in a run of its own. Then starts the clean-up.
+/// Writes four notes, each in a run of its own. Then starts the cleanup.
 fn clean_after_four_notes(bed: &Bed, pipeline: &str, before_start: impl FnOnce(&Relay)) -> Relay {
     let mut relay = bed.relay(&pipeline.edit(AT_ONCE, LATER));
     relay.run_once();
@@ -40,7 +40,7 @@ fn clean_after_four_notes(bed: &Bed, pipeline: &str, before_start: impl FnOnce(&
     relay
 }
 
-/// One instance delivers rows. A stand-by with its own state folder takes over, and must delete them.
+/// One instance delivers rows. A standby instance with its own state directory takes over, and must delete them.
 fn a_stand_by_empties_the_table(bed: &Bed, pipeline: &str) {
     let (mut first, mut second) = (bed.relay(&pipeline.edit(AT_ONCE, LATER)), bed.relay(pipeline));
     first.start_ready();
@@ -138,7 +138,7 @@ fn delivery_continues_if_the_cleanup_state_cannot_be_written_or_reaches_its_size
     relay.start_ready();
     kept_rows::insert(&mut bed.app(), 0..3);
     bed.wait_done_to_the_end(&relay);
-    relay.wait_log("the notes of delivered rows cannot be kept");
+    relay.wait_log("the delivery records cannot be kept");
     relay.stop();
     std::fs::remove_file(&folder).unwrap();
     relay.start_ready();

@@ -27,11 +27,11 @@ fn partitions(bed: &Bed) -> String {
         .text("SELECT string_agg(relname, ' ' ORDER BY relname) FROM pg_class WHERE relname ~ '^p[0-9]$'")
 }
 
-/// Waits until the clean-up has read a partition, and waits for the checkpoint.
+/// Waits until the cleanup has read a partition, and waits for the checkpoint.
 fn wait_for_the_scan(bed: &Bed) {
     let waits = "pg_stat_activity WHERE datname = current_database() AND query LIKE 'SELECT pg_current_wal_insert%'";
     let mut admin = bed.admin();
-    crate::support::reaches(1, "waiting clean-ups", || kept_rows::count(&mut admin, waits));
+    crate::support::reaches(1, "waiting cleanups", || kept_rows::count(&mut admin, waits));
 }
 
 #[test]

@@ -128,7 +128,7 @@ fn a_replay_fails_as_incomplete_if_rows_in_its_range_were_deleted() {
     kept_rows::insert(&mut bed.app(), 0..10);
     kept_rows::wait_rows(&bed, "events", 0);
     for (more, cause) in [
-        ("cleanup: {after: 24h}", "the clean-up deletes"),
+        ("cleanup: {after: 24h}", "the cleanup deletes"),
         ("", "published rows were deleted"),
     ] {
         relay.stop();

@@ -1,4 +1,4 @@
-//! A folder stands in for the schema registry of an encoding.
+//! A directory stands in for the schema registry of an encoding.
 
 use super::Project;
 

@@ -11,7 +11,7 @@ use tempfile::TempDir;
 
 use crate::support::cli::program;
 
-/// A user's folder with pipeline files and test files.
+/// A user's directory with pipeline files and test files.
 struct Project(TempDir);
 
 impl Project {
@@ -33,7 +33,7 @@ impl Project {
         fs::read_to_string(self.0.path().join("p.test.yaml")).unwrap()
     }
 
-    /// Runs tailpost in the folder, without any variable. Checks its exit code, and that it prints these texts.
+    /// Runs tailpost in the directory, without any variable. Checks its exit code, and that it prints these texts.
     #[track_caller]
     fn assert_run(&self, arguments: &str, code: i32, texts: &[&str]) {
         let mut command = assert_cmd::Command::new(program());

@@ -142,7 +142,7 @@ fn a_replayed_dead_letter_has_the_id_of_its_first_delivery() {
     assert_eq!(ids(&nats.read(&topic)), ["public.t_a:1 -", "public.t_b:1 -"]);
     let dropped = relay.command(&["dlq", "replay"], &["1", "--again"]);
     assert!(
-        dropped.code == 1 && dropped.stdout.contains("dropped it as a repeat"),
+        dropped.code == 1 && dropped.stdout.contains("dropped it as a duplicate"),
         "{dropped:?}"
     );
 }
@@ -150,7 +150,7 @@ fn a_replayed_dead_letter_has_the_id_of_its_first_delivery() {
 #[test]
 #[ignore = "make test-all"]
 fn events_dropped_as_duplicates_are_counted_and_warn_only_if_never_sent_before() {
-    const WARNING: &str = "dropped an event as a repeat at its first sending";
+    const WARNING: &str = "dropped an event as a duplicate at its first sending";
     let dropped = |relay: &Relay| relay.metric("tailpost_events_dropped_as_repeats_total", &[]);
     let (bed, other, nats) = (bed(Db::Mysql), bed(Db::Postgres), Nats::start(""));
     let topic = nats.create("orders");
@@ -181,7 +181,7 @@ fn events_dropped_as_duplicates_are_counted_and_warn_only_if_never_sent_before()
     assert!(second.wait_log(WARNING).contains("event_id=\"1\""));
     second.wait_published(1);
     let status = tailpost(["status", "--http", &second.http()]).stdout;
-    assert!(status.contains("dropped as repeats  1,"), "{status}");
+    assert!(status.contains("deduplicated  1,"), "{status}");
     second.stop();
 
     // The remedy of the warning brings the event.
@@ -208,7 +208,7 @@ fn an_id_reused_after_a_clean_stop_or_an_accepted_gap_warns_of_a_dropped_event()
         bed.app().run("TRUNCATE t_a");
         write(&bed, "t_a", "1");
         relay.start_with(flags);
-        relay.wait_log("dropped an event as a repeat at its first sending");
+        relay.wait_log("dropped an event as a duplicate at its first sending");
         relay.end_anyhow(flags.is_empty());
     }
     relay.run_once();

@@ -36,7 +36,7 @@ fn values(records: &[Record]) -> Vec<&str> {
     records.iter().map(|record| record.value_text().unwrap()).collect()
 }
 
-/// The folder with the certificates of the test servers.
+/// The directory with the certificates of the test servers.
 fn certificates() -> String {
     crate::support::variable("TAILPOST_TEST_TLS")
 }

@@ -16,7 +16,7 @@ fn an_event_that_is_sent_twice_is_stored_once() {
     let (bed, nats) = (Bed::new(Db::Postgres), Nats::start(""));
     let topic = nats.create("orders");
     let mut relay = relay(&bed, &nats, &topic, ", stream: orders, id_prefix: 'shop:'", "");
-    relay.checked(0, &["belongs to stream `orders`", "drops repeats within"]);
+    relay.checked(0, &["belongs to stream `orders`", "deduplicates within"]);
     relay.start_ready();
     relay.stop();
     bed.app().emit(&event(&topic, "7", "1").id("e1"));
@@ -175,7 +175,7 @@ fn each_way_to_log_in_works_and_a_wrong_login_is_reported() {
             &[if scheme == "tls" {
                 "cannot connect to NATS"
             } else {
-                "refuses the login"
+                "refuses the credentials"
             }],
         );
     }

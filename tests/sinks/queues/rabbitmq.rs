@@ -115,7 +115,7 @@ fn one_event_probes_a_full_queue_for_all(rabbitmq: &Rabbitmq) {
     bed.app()
         .emit_all(&Vec::from_iter((0..200).map(|key| event("k", &key.to_string(), "1"))))
         .unwrap();
-    relay.wait_log("get each retry as a repeat");
+    relay.wait_log("get each retry as a duplicate");
     crate::support::reaches(5, "attempts", || {
         relay.status()["pipelines"][0]["retry"]["attempt"].as_u64().unwrap_or(0)
     });
@@ -198,7 +198,7 @@ fn tls_works_and_a_wrong_login_stops_the_pipeline(rabbitmq: &Rabbitmq) {
         let keys = format!("url: 'amqps://{address}', username: rabbit, password: {password}, {tls}");
         bed.relay(&pipeline(("rabbitmq", keys), &queue, "", ""))
     };
-    relay("rabbit-pw", "ca").checked(0, &["accepts the login"]);
+    relay("rabbit-pw", "ca").checked(0, &["accepts the credentials"]);
     relay("rabbit-pw", "other-ca").checked(1, &["invalid peer certificate"]);
     let mut refused = relay("other", "ca");
     refused.start();

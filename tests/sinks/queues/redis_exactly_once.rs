@@ -1,4 +1,4 @@
-//! Exactly once with Redis: no event comes twice, through kills, a take-over and a fail-over.
+//! Exactly once with Redis: no event comes twice, through kills, a takeover and a failover.
 
 use rand::Rng;
 use rustix::process::Signal;
@@ -41,7 +41,7 @@ fn each_event_arrives_once_despite_kills_a_take_over_and_a_fail_over(db: Db) {
             first.start_ready();
         }
         if run == KILLS - 1 {
-            // A stand-by with its own state folder takes over after the last kill.
+            // A standby instance with its own state directory takes over after the last kill.
             second.start();
             second.wait_log("standing by");
         }
@@ -53,7 +53,7 @@ fn each_event_arrives_once_despite_kills_a_take_over_and_a_fail_over(db: Db) {
     eventually(DEADLINE, "the new records", || length(&primary) > KILLS * SHARE);
     primary.crash();
     load.allow(SHARE);
-    eventually(DEADLINE, "the fail-over", || replica.info().contains("role:master"));
+    eventually(DEADLINE, "the failover", || replica.info().contains("role:master"));
     // The old primary must follow, because each commit waits for one replica.
     primary.restart();
     eventually(DEADLINE, "the old primary has loaded its data", || {

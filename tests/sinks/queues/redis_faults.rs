@@ -90,10 +90,10 @@ fn a_planned_fail_over_and_back_loses_nothing() {
     };
     under_load("the first event", &|| relay.published() > 0);
     for next in [&new, &old] {
-        under_load("the fail-over begins", &|| {
+        under_load("the failover begins", &|| {
             sentinel.try_run::<()>(&["SENTINEL", "FAILOVER", "main"]).is_ok()
         });
-        under_load("the fail-over ends", &|| {
+        under_load("the failover ends", &|| {
             sentinel.info().contains(&format!("address={}", next.address()))
         });
     }
@@ -240,11 +240,11 @@ fn fail_over_to_a_returned_replica(has_caught_up: bool) {
         old.run::<()>(&["ACL", "SETUSER", "default", "-psync", "-sync"]);
     }
     new.restart();
-    eventually(DEADLINE, "the fail-over begins", || {
+    eventually(DEADLINE, "the failover begins", || {
         new.info().contains("master_link_status:up") == has_caught_up
             && sentinel.try_run::<()>(&["SENTINEL", "FAILOVER", "main"]).is_ok()
     });
-    eventually(DEADLINE, "the fail-over ends", || {
+    eventually(DEADLINE, "the failover ends", || {
         sentinel.info().contains(&format!("address={}", new.address()))
     });
     old.crash();
@@ -312,7 +312,7 @@ fn the_promotion_of_a_replica_that_has_just_lost_its_data_is_reported() {
     new.run::<()>(&["REPLICAOF", "NO", "ONE"]);
     new.run::<()>(&["FLUSHALL"]);
     new.run::<()>(&["REPLICAOF", host, port]);
-    eventually(DEADLINE, "the fail-over begins", || {
+    eventually(DEADLINE, "the failover begins", || {
         sentinel.try_run::<()>(&["SENTINEL", "FAILOVER", "main"]).is_ok()
     });
     relay.wait_not_ready(LOSS);
@@ -342,9 +342,9 @@ fn possible_data_loss_is_reported_if_redis_failed_over_and_back_while_tailpost_w
     // A damaged note must not end the alert.
     relay.sigkill();
     std::fs::write(relay.state_dir().join(format!("{}.fail-over", bed.name)), "").unwrap();
-    relay.expect_error("the note of possible losses");
+    relay.expect_error("the record of possible losses");
     relay.start();
-    relay.wait_not_ready("the note of possible losses");
+    relay.wait_not_ready("the record of possible losses");
 }
 
 #[test]

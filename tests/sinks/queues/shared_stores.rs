@@ -1,4 +1,4 @@
-//! Checkpoints and dead letters in a table, in Redis or in NATS: a stand-by on another machine finds both.
+//! Checkpoints and dead letters in a table, in Redis or in NATS: a standby instance on another machine finds both.
 
 use std::time::Duration;
 
@@ -40,7 +40,7 @@ fn a_stand_by_resumes_from_a_checkpoint_in_nats() {
     a_stand_by_continues(&Bed::new(Db::Mysql), &Nats::start(""), "{type: nats}");
 }
 
-/// Each relay has its own state folder, as on two machines.
+/// Each relay has its own state directory, as on two machines.
 fn a_stand_by_continues(bed: &Bed, queue: &dyn Queue, store: &str) {
     let topic = queue.create(&bed.name);
     let stores = format!("  checkpoint: {store}\n  dead_letter: {store}\n");

@@ -13,7 +13,7 @@ use tailpost_config::Environment;
 use crate::support::cli::tailpost;
 use crate::support::{EditText, variable};
 
-/// A commit that counts as released. It is also the name of its folder of samples.
+/// A commit that counts as released. It is also the name of its directory of samples.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Release(&'static str);
 

@@ -14,7 +14,7 @@ use crate::support::mysql::binlog::{Binlog, purge_all};
 use crate::support::relay::Relay;
 use crate::support::{DEADLINE, EditText, TestBed, eventually, variable};
 
-/// One folder of `state/`, with the servers and topics of a test.
+/// One directory of `state/`, with the servers and topics of a test.
 struct Stored<'a> {
     release: Release,
     folder: String,

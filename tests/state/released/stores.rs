@@ -20,7 +20,7 @@ use crate::support::{EditText, Emit, TestBed, message};
 /// The name of each sample's pipeline.
 const NAME: &str = "released-stores";
 
-/// One folder of `stores/`, on a test's own database.
+/// One directory of `stores/`, on a test's own database.
 struct StoreSample {
     release: Release,
     folder: String,

@@ -108,7 +108,7 @@ impl Bed {
         }
     }
 
-    /// A relay with this pipeline file (after `fill`), not started yet. Each relay has its own state folder.
+    /// A relay with this pipeline file (after `fill`), not started yet. Each relay has its own state directory.
     pub fn relay(&self, pipeline: &str) -> Relay {
         match self {
             Self::Postgres(bed) => bed.relay(pipeline),
@@ -122,7 +122,7 @@ impl Bed {
         self.door.open().expect("the server lets the application in")
     }
 
-    /// A connection of the superuser, in the bed's database. Run a set-up or a remedy as a `ManagedAdmin` instead.
+    /// A connection of the superuser, in the bed's database. Run a setup or a remedy as a `ManagedAdmin` instead.
     pub fn admin(&self) -> App {
         match self {
             Self::Postgres(bed) => App::Postgres(Box::new(bed.admin())),

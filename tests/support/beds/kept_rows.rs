@@ -143,12 +143,12 @@ pub fn wait_rows(bed: &Bed, table: &str, rows: u64) {
     });
 }
 
-/// Waits until the clean-up reports that it keeps this many rows.
+/// Waits until the cleanup reports that it keeps this many rows.
 pub fn wait_kept(relay: &Relay, rows: u64) {
     eventually(DEADLINE, &format!("{rows} kept rows"), || kept(relay) == Some(rows));
 }
 
-/// The number of rows that the clean-up keeps; `None` until it has counted them.
+/// The number of rows that the cleanup keeps; `None` until it has counted them.
 pub fn kept(relay: &Relay) -> Option<u64> {
     let status: serde_json::Value = serde_json::from_str(&relay.get("/status")?.body).ok()?;
     status["pipelines"][0]["kept_rows"]["rows"].as_u64()

@@ -88,7 +88,7 @@ impl MysqlBed {
         self.plot.fill(&template)
     }
 
-    /// A relay with this pipeline file (after `fill`), not started yet. Each relay has its own state folder.
+    /// A relay with this pipeline file (after `fill`), not started yet. Each relay has its own state directory.
     pub fn relay(&self, pipeline: &str) -> Relay {
         let mut relay = Relay::new(&self.name, &self.fill(pipeline));
         relay.keep_secret(&self.password());

@@ -108,7 +108,7 @@ impl TestBed {
         self.plot.fill(&template)
     }
 
-    /// A relay with this pipeline file (after `fill`), not started yet. Each relay has its own state folder.
+    /// A relay with this pipeline file (after `fill`), not started yet. Each relay has its own state directory.
     pub fn relay(&self, pipeline: &str) -> Relay {
         let mut relay = Relay::new(&self.name, &self.fill(pipeline));
         relay.keep_secret(&self.password());
@@ -137,7 +137,7 @@ impl TestBed {
         self.relay(&OUTBOX.edit("prefixes: [outbox]", &format!("tables: [{tables}]")))
     }
 
-    /// A relay for these ordinary tables.
+    /// A relay for these captured tables.
     pub fn ordinary(&self, tables: &str) -> Relay {
         self.relay(&crate::support::ordinary_tables(tables))
     }

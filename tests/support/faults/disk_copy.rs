@@ -8,7 +8,7 @@ use tempfile::TempDir;
 
 use crate::support::server::OwnServer;
 
-/// The data folder of a server at one moment.
+/// The data directory of a server at one moment.
 pub struct DiskCopy {
     data: PathBuf,
     copy: TempDir,
@@ -32,7 +32,7 @@ impl DiskCopy {
     }
 
     fn of(data: PathBuf) -> Self {
-        let copy = tempfile::tempdir().expect("a folder");
+        let copy = tempfile::tempdir().expect("a directory");
         copy_folder(&data, &copy.path().join("data"));
         Self { data, copy }
     }
@@ -46,13 +46,13 @@ impl DiskCopy {
     }
 }
 
-/// Each server works in its data folder.
+/// Each server works in its data directory.
 fn data_folder(server: &OwnServer) -> PathBuf {
     let pid = server.pids().expect("the server runs")[0];
-    fs::read_link(format!("/proc/{pid}/cwd")).expect("the server's folder")
+    fs::read_link(format!("/proc/{pid}/cwd")).expect("the server's directory")
 }
 
-/// Copies a folder with its owners and modes.
+/// Copies a directory with its owners and modes.
 pub fn copy_folder(from: &Path, to: &Path) {
     let status = Command::new("cp").arg("-a").args([from, to]).status();
     assert!(status.expect("cp can be run").success(), "cannot copy {from:?}");

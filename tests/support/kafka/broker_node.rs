@@ -14,7 +14,7 @@ use crate::support::{DEADLINE, eventually};
 const ROOT: &str = env!("CARGO_MANIFEST_DIR");
 const CLUSTER_ID: &str = "dGFpbHBvc3QtY2x1c3Rlcg";
 
-/// The folder with the broker's and the Java client's classes.
+/// The directory with the broker's and the Java client's classes.
 pub fn folder_of_jars() -> String {
     let output = Command::new(format!("{ROOT}/tools/servers.sh"))
         .args(["bin", "kafka"])
@@ -76,7 +76,7 @@ impl BrokerNode {
             address,
             controller,
             class_path: format!("{jars}/*:."),
-            folder: tempfile::tempdir().expect("a folder"),
+            folder: tempfile::tempdir().expect("a directory"),
             child: None,
         };
         let properties = format!(
@@ -88,7 +88,7 @@ impl BrokerNode {
         node
     }
 
-    /// Formats the data folder and starts the broker. Formatting already loads the policy's class.
+    /// Formats the data directory and starts the broker. Formatting already loads the policy's class.
     fn first_start(mut self) -> Self {
         let format = [
             "kafka.tools.StorageTool",

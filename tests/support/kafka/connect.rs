@@ -20,9 +20,9 @@ pub struct Connect {
 }
 
 impl Connect {
-    /// Starts a worker with this connector. The jars are in the folder that `TAILPOST_TEST_DEBEZIUM` names.
+    /// Starts a worker with this connector. The jars are in the directory that `TAILPOST_TEST_DEBEZIUM` names.
     pub fn start(brokers: &str, connector: &str, config: &Value) -> Self {
-        let folder = tempfile::tempdir().expect("a folder");
+        let folder = tempfile::tempdir().expect("a directory");
         let rest = free_address();
         let jars = variable("TAILPOST_TEST_DEBEZIUM");
         let worker = format!(

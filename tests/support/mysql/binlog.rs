@@ -48,11 +48,11 @@ impl Binlog {
         (bed, server)
     }
 
-    /// The folder that holds the server's binlog.
+    /// The directory that holds the server's binlog.
     pub fn folder(self, server: &OwnServer) -> PathBuf {
         let variable = format!("TAILPOST_TEST_{}_SOCKET", self.flavor().name().to_uppercase());
         let socket = PathBuf::from(server.variable(&variable));
-        socket.parent().expect("a folder").join("data")
+        socket.parent().expect("a directory").join("data")
     }
 }
 

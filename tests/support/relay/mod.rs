@@ -26,8 +26,8 @@ use super::{DEADLINE, eventually, found, reaches};
 
 const FAILPOINT: &str = "TAILPOST_FAILPOINT";
 
-/// A relay with one pipeline file and one state folder. A run lasts from a start of its process to the exit, and there
-/// can be many runs. The process is killed at the end.
+/// A relay with one pipeline file and one state directory. A run lasts from a start of its process to the exit, and
+/// there can be many runs. The process is killed at the end.
 pub struct Relay {
     pipeline: String,
     folder: Arc<TempDir>,
@@ -62,7 +62,7 @@ fn with_tested_producer(pipeline: &str) -> String {
 
 impl Relay {
     pub fn new(pipeline: &str, text: &str) -> Self {
-        let folder = Arc::new(tempfile::tempdir().expect("a folder"));
+        let folder = Arc::new(tempfile::tempdir().expect("a directory"));
         fs::write(folder.path().join("pipeline.yaml"), with_tested_producer(text)).expect("write the pipeline file");
         Self {
             pipeline: pipeline.to_owned(),
@@ -81,7 +81,7 @@ impl Relay {
         }
     }
 
-    /// A second relay with the same pipeline file and state folder, not started yet.
+    /// A second relay with the same pipeline file and state directory, not started yet.
     pub fn twin(&self) -> Self {
         Self {
             pipeline: self.pipeline.clone(),
@@ -133,14 +133,14 @@ impl Relay {
             .expect("write the pipeline file");
     }
 
-    /// Replaces the pipeline file with an empty folder, which [`Self::write_file`] fills.
+    /// Replaces the pipeline file with an empty directory, which [`Self::write_file`] fills.
     pub fn with_folder(self) -> Self {
         fs::remove_file(self.pipeline_file()).expect("remove the pipeline file");
-        fs::create_dir(self.pipeline_file()).expect("create the folder");
+        fs::create_dir(self.pipeline_file()).expect("create the directory");
         self
     }
 
-    /// Writes `NAME.yaml` into the folder in one step, as Kubernetes does.
+    /// Writes `NAME.yaml` into the directory in one step, as Kubernetes does.
     pub fn write_file(&self, name: &str, text: &str) {
         let new = self.pipeline_file().join(".new");
         fs::write(&new, with_tested_producer(text)).expect("write a pipeline file");
@@ -151,7 +151,7 @@ impl Relay {
         self.folder.path().join("state")
     }
 
-    /// The dead letters in this file of the state folder.
+    /// The dead letters in this file of the state directory.
     pub fn letters(&self, file: &str) -> Vec<DeadLetterRow> {
         let store = DeadLetterStore::open_existing(&self.state_dir().join(file)).expect("a file of dead letters");
         let mut all = Vec::new();
@@ -281,7 +281,7 @@ impl Relay {
         let code = self.wait_exit(DEADLINE);
         let log = self.log();
         assert_eq!(code, 1, "{log}");
-        assert!(!log.contains("is started again"), "{log}");
+        assert!(!log.contains("is reconnecting"), "{log}");
         let errors: Vec<&str> = log.lines().filter(|line| is_error(line)).collect();
         let [line] = errors[..] else {
             panic!("expected one line of error:\n{log}")
@@ -411,7 +411,7 @@ impl Relay {
         assert_eq!(self.wait_exit(DEADLINE), 0);
     }
 
-    /// Runs a command of the binary on the pipeline file and the state folder.
+    /// Runs a command of the binary on the pipeline file and the state directory.
     pub fn command(&self, words: &[&str], options: &[&str]) -> Ended {
         let (file, state_dir) = (self.pipeline_file(), self.state_dir());
         let places = [file.to_str().unwrap(), "--state-dir", state_dir.to_str().unwrap()];

@@ -1,4 +1,4 @@
-//! Measures whether the clean-up keeps up with the application, and how much its notes slow a drain.
+//! Measures whether the cleanup keeps up with the application, and how much its notes slow a drain.
 
 use std::cell::RefCell;
 use std::time::{Duration, Instant};
@@ -16,7 +16,7 @@ const DRAINED_ROWS: u64 = 1_000_000;
 const ROWS_PER_SECOND: u64 = 5_000;
 const STATEMENTS_PER_SECOND: u32 = 10;
 const WRITING_SECONDS: u32 = 40;
-/// The clean-up keeps up if the table has the rows of at most this many seconds: its `after`, and five more.
+/// The cleanup keeps up if the table has the rows of at most this many seconds: its `after`, and five more.
 const MAX_SECONDS_LEFT: u64 = 15;
 const NOW: &str = "current_timestamp(6)";
 
@@ -60,7 +60,7 @@ pub(super) fn keep_up(
     let max = ROWS_PER_SECOND * MAX_SECONDS_LEFT;
     Ok(Verdict {
         row: row.to_owned(),
-        what: format!("{title}: new rows that a clean-up with `after: 10s` leaves in a large table"),
+        what: format!("{title}: new rows that a cleanup with `after: 10s` leaves in a large table"),
         target: format!("at most {max}"),
         measured: format!("{left} of {written}, written in {seconds:.1} s"),
         met: left <= max && seconds < f64::from(WRITING_SECONDS + 1),
@@ -68,7 +68,7 @@ pub(super) fn keep_up(
     })
 }
 
-/// Drains new rows with and without a clean-up in turn.
+/// Drains new rows with and without a cleanup in turn.
 pub(super) fn drain(
     bench: &Bench,
     database: &mut dyn KeptRows,
@@ -94,10 +94,10 @@ pub(super) fn drain(
             }),
         }
     };
-    let title = &format!("{title}, with a clean-up");
+    let title = &format!("{title}, with a cleanup");
     let ways = vec![
         Way::new("tailpost", |_| drain(cleaning)),
-        Way::new("tailpost without a clean-up", |_| drain(plain)),
+        Way::new("tailpost without a cleanup", |_| drain(plain)),
     ];
     alternate(
         bench,

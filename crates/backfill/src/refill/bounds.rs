@@ -10,7 +10,7 @@ use tailpost_source::replay::PublishHistory;
 
 /// A row is taken to be committed at most this long after its time.
 pub const COMMIT_DELAY_US: i64 = 60_000_000;
-/// With a shorter `cleanup.after`, the clean-up can delete among the rows that follow the last horizon.
+/// With a shorter `cleanup.after`, the cleanup can delete among the rows that follow the last horizon.
 pub(crate) const MIN_SAFE_AGE: Duration = Duration::from_secs(600);
 
 /// A place in an outbox. A row lies after it if the row has this time or a later one, or if its counter is higher than `key`.
@@ -40,7 +40,7 @@ pub struct OutboxPast {
     highest_key: Option<i64>,
     horizon_us: Option<i64>,
     horizon_key: Option<i64>,
-    /// The clean-up has deleted no row from this time on; `None` if the pipeline has never had one.
+    /// The cleanup has deleted no row from this time on; `None` if the pipeline has never had one.
     pub cleaned_until_us: Option<i64>,
     cleanup_age: Option<Duration>,
 }
@@ -104,7 +104,7 @@ impl OutboxPast {
         })
     }
 
-    /// The clean-up has deleted no later event of a row after this bound. `None` if it has deleted nothing.
+    /// The cleanup has deleted no later event of a row after this bound. `None` if it has deleted nothing.
     pub fn end_of_deleted_rows(&self) -> Option<RowBound> {
         let cleaned_until_us = self.cleaned_until_us?;
         let Some(history) = self.history else {
@@ -113,8 +113,8 @@ impl OutboxPast {
                 key: self.highest_key,
             });
         };
-        // The clean-up runs only while the checkpoint follows the log, and so do the horizons. So however long the outage
-        // was, the rows after a horizon that had kept up with the rows were too young to be deleted.
+        // The cleanup runs only while the checkpoint follows the log, and so do the horizons. So however long the
+        // outage was, the rows after a horizon that had kept up with the rows were too young to be deleted.
         let is_current = |horizon_us: &i64| *horizon_us >= history.until_us - COMMIT_DELAY_US;
         let is_slow = self.cleanup_age >= Some(MIN_SAFE_AGE);
         Some(match self.horizon_us.filter(|time| is_slow && is_current(time)) {
@@ -122,7 +122,7 @@ impl OutboxPast {
                 time_us: Some(cleaned_until_us.min(horizon_us - COMMIT_DELAY_US)),
                 key: self.horizon_key.or(self.highest_key),
             },
-            // The clean-up deletes only rows that were read.
+            // The cleanup deletes only rows that were read.
             None => RowBound {
                 time_us: Some(cleaned_until_us.min(history.until_us)),
                 key: self.highest_key,
@@ -256,12 +256,12 @@ mod tests {
                 bound(200 * MINUTE, 50),
             ),
             (
-                "an early clean-up",
+                "an early cleanup",
                 |past| past.cleanup_age = Some(Duration::from_secs(1)),
                 bound(200 * MINUTE, 50),
             ),
             ("no row was read", |past| past.history = None, None),
-            ("no clean-up", |past| past.cleaned_until_us = None, None),
+            ("no cleanup", |past| past.cleaned_until_us = None, None),
         ];
         for (name, edit, expected) in cases {
             let mut past = OutboxPast {

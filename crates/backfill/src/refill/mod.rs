@@ -115,8 +115,8 @@ pub async fn respond_to_halt(
     }
     tracing::warn!(
         gap = error.diagnosis().cause(),
-        "the log has a gap, so a refill sends {}. Some events will arrive again. tailpost cannot know whether somebody has \
-         deleted or changed rows of the gap",
+        "the log has a gap, so a refill sends {}. Some events will be redelivered. tailpost cannot know whether \
+         somebody has deleted or changed rows of the gap",
         survey.describe_count()
     );
     for risk in risks {

@@ -44,7 +44,7 @@ pub struct RowsToRefill {
     pub are_all: bool,
     /// The rows that may be older than the pipeline's unbroken delivery.
     pub maybe_left_out: u64,
-    /// The rows whose later events the clean-up may have deleted.
+    /// The rows whose later events the cleanup may have deleted.
     pub maybe_outdated: u64,
     /// The rows that their library has marked as sent.
     pub marked_sent: u64,
@@ -55,9 +55,9 @@ pub struct RowsToRefill {
 /// The reasons that hold for every outbox and every gap.
 pub(crate) fn risks_about_pipeline(pipeline: &Pipeline) -> Option<String> {
     if pipeline.sink.is_exactly_once() {
-        Some("a refill can repeat events, in spite of `exactly_once`".to_owned())
+        Some("a refill can duplicate events, in spite of `exactly_once`".to_owned())
     } else if pipeline.has_stateful_validation_rules() {
-        Some("a refill can repeat events, which breaks a `sequence` or `unique` rule".to_owned())
+        Some("a refill can duplicate events, which breaks a `sequence` or `unique` rule".to_owned())
     } else {
         None
     }
@@ -68,7 +68,7 @@ impl OutboxTraits {
     fn risks(&self) -> Vec<Diagnosis> {
         let risks = [
             (!self.has_event_ids).then_some(
-                diagnosis!("has no id column, so repeated events get new ids")
+                diagnosis!("has no id column, so redelivered events get new ids")
                     .with_remedy("name such a column in `columns.event_id`"),
             ),
             self.expires.then_some(
@@ -106,7 +106,7 @@ impl RowsToRefill {
         }
         if let count @ 1.. = self.maybe_outdated {
             risks.push(format!(
-                "the clean-up may have deleted the later events of {} of `{name}`, so a key can end on an old event",
+                "the cleanup may have deleted the later events of {} of `{name}`, so a key can end on an old event",
                 rows(count)
             ));
         }

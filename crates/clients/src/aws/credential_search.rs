@@ -101,7 +101,7 @@ impl CredentialSearch {
             (Err(why), None) => {
                 return Err(DeliveryError::unavailable(
                     diagnosis!("found no valid AWS credentials ({why})").with_remedy(
-                        "mend that source, or give tailpost keys in the environment, a profile, a web identity token, \
+                        "fix that source, or give tailpost keys in the environment, a profile, a web identity token, \
                          or the container's or instance's role",
                     ),
                 ));

@@ -53,7 +53,7 @@ impl BrokerQuestion {
 /// Repeats a new client's metadata request until an advertised broker answers it. This call blocks.
 ///
 /// librdkafka closes the connection to the configured address as soon as it knows the brokers. A call that meets that
-/// moment waits 0.5 to 0.7 s before it tries again, which would delay a take-over. A failure shows in the next call.
+/// moment waits 0.5 to 0.7 s before it tries again, which would delay a takeover. A failure shows in the next call.
 pub fn repeat_until_advertised_broker_answers(mut ask: impl FnMut(Duration) -> KafkaResult<Metadata>) {
     const MAX_REQUESTS: usize = 3;
     const PROBE_TIMEOUT: Duration = Duration::from_secs(2);

@@ -85,7 +85,7 @@ fn find_wanted_security(kafka: &KafkaConfig) -> Option<Diagnosis> {
     let speaks_tls = || kafka.brokers.split(',').find_map(answers_tls_greeting).is_some();
     let (what, remedy) = match watch.closed.get()? {
         ClosedAt::Request if !has_login => (
-            "a SASL login",
+            "SASL authentication",
             if has_tls {
                 "add `auth` to the sink"
             } else {

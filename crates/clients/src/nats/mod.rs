@@ -185,7 +185,7 @@ fn credentials_file_error(path: &Path, why: &dyn Display) -> DeliveryError {
 
 fn login_refused_error(name: &str, why: &dyn Display) -> DeliveryError {
     DeliveryError::refused(
-        diagnosis!("{name} refuses the login ({why}), expected a known user")
+        diagnosis!("{name} refuses the credentials ({why}), expected a known user")
             .with_remedy("correct `username` and `password`, `token`, `nkey_seed` or `credentials_file` of the sink"),
     )
 }

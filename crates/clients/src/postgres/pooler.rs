@@ -22,8 +22,8 @@ pub(super) fn remedy_for_refusal(error: &PostgresServerError) -> Option<&'static
         ),
         (
             &["authentication failed", "no such user", "login rejected"],
-            "a pooler such as PgBouncer refuses the login: check the user and password in the DSN, and the pooler's \
-             list of users",
+            "a pooler such as PgBouncer refuses the credentials: check the user and password in the DSN, and the \
+             pooler's list of users",
         ),
         (
             &["no such database"],

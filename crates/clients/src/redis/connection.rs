@@ -243,11 +243,12 @@ impl RedisConnection {
         .into()
     }
 
-    /// Waits until this connection's writes have arrived where `wait` asks, and would outlast a planned fail-over.
+    /// Waits until this connection's writes have arrived where `wait` asks, and would outlast a planned failover.
     pub fn wait_for_durability(&mut self, wait: RedisDurability) -> BoxFuture<'_, Result<(), RedisFailure>> {
         Box::pin(async move {
             if let Some(sentinels) = self.sentinels.clone() {
-                // A fail-over may begin right after the sentinels have answered, so the replicas must have the writes first.
+                // A failover may begin right after the sentinels have answered, so the replicas must have the writes
+                // first.
                 let info = self.wait_for_connected_replicas(&sentinels).await?;
                 let is_on_all_replicas = sentinels.check_write_survives_failover(&self.address, &info).await?;
                 self.wait_for_replicas_and_fsync(wait).await?;

@@ -43,7 +43,11 @@ impl RedisFailure {
         // The server repeats the arguments of an unknown command, which can be a payload or a password.
         let details = details.split(", with args").next().unwrap_or_default();
         let (kind, expected, remedy) = match code {
-            "NOAUTH" | "WRONGPASS" => (Refused, "a login", "correct `username` and `password` of the sink"),
+            "NOAUTH" | "WRONGPASS" => (
+                Refused,
+                "valid credentials",
+                "correct `username` and `password` of the sink",
+            ),
             "NOPERM" | "EXECABORT" if code == "NOPERM" || details.contains("NOPERM") => (
                 Refused,
                 "a permission",
@@ -68,7 +72,7 @@ impl RedisFailure {
             "READONLY" => (
                 Unavailable,
                 "the primary",
-                "wait for the fail-over, or correct `url` of the sink",
+                "wait for the failover, or correct `url` of the sink",
             ),
             "MOVED" | "ASK" | "CROSSSLOT" => (
                 Unavailable,

@@ -1,7 +1,7 @@
 //! Asks the sentinels whether a server is still the primary.
 //!
 //! After `SENTINEL FAILOVER`, the old primary takes writes for some seconds more and then discards them. At first only
-//! the sentinel that leads the fail-over knows of it, so all sentinels are asked.
+//! the sentinel that leads the failover knows of it, so all sentinels are asked.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -30,7 +30,7 @@ const BACKOFF_TIME: Duration = Duration::from_secs(30);
 /// Within this time, all sentinels learn of a promotion. They tell each other every two seconds.
 const PROPAGATION_TIME: Duration = Duration::from_secs(5);
 const MAX_SENTINELS: usize = 16;
-/// The steps of a fail-over in which a replica may be promoted, while the sentinel still names the old primary.
+/// The steps of a failover in which a replica may be promoted, while the sentinel still names the old primary.
 const PROMOTING: [&str; 3] = ["select_slave", "send_slaveof_noone", "wait_promotion"];
 
 #[derive(Debug)]
@@ -51,7 +51,7 @@ struct SentinelLink {
 }
 
 struct SentinelView {
-    /// Each fail-over raises this number.
+    /// Each failover raises this number.
     epoch: u64,
     primary: HostPort,
     is_promoting: bool,
@@ -61,7 +61,7 @@ struct SentinelView {
     missed_replicas: Option<String>,
 }
 
-/// The commands that guard a write against a fail-over, and that some server has allowed.
+/// The commands that guard a write against a failover, and that some server has allowed.
 #[derive(Default)]
 struct AllowedGuardCommands(HashSet<&'static str>);
 
@@ -115,7 +115,7 @@ impl Sentinels {
         if !is_lost {
             return Ok(());
         }
-        let text = diagnosis!("Redis {server} refuses {command}, so a fail-over could lose the last write")
+        let text = diagnosis!("Redis {server} refuses {command}, so a failover could lose the last write")
             .with_remedy("allow the user `+info +wait` on every server");
         Err(DeliveryError::refused(text).into())
     }
@@ -179,7 +179,7 @@ impl Sentinels {
         views.iter().map(|view| view.replicas).max()
     }
 
-    /// The answers of the sentinels that know the last fail-over. After a write, `copies` replicas have it.
+    /// The answers of the sentinels that know the last failover. After a write, `copies` replicas have it.
     async fn query_up_to_date_sentinels(
         &self,
         server: &HostPort,
@@ -363,6 +363,6 @@ fn may_be_promoted(replica: &SentinelFields) -> bool {
 }
 
 fn failover_error(server: &HostPort) -> RedisFailure {
-    let text = format!("the sentinels replace Redis {server} in a fail-over; tailpost writes to the new primary again");
+    let text = format!("the sentinels replace Redis {server} in a failover; tailpost writes to the new primary again");
     DeliveryError::unavailable(text).into()
 }

@@ -1,4 +1,4 @@
-//! Notices a fail-over to a replica that lacks acknowledged writes.
+//! Notices a failover to a replica that lacks acknowledged writes.
 //!
 //! A write does not wait for a stopped replica. If that replica returns, the sentinels may promote it before it has caught
 //! up. The database may have forgotten those events by then, so only an operator can send them again.
@@ -30,16 +30,16 @@ pub(super) fn track_unreplicated_writes(
     let since = status.time_before_unreplicated_events();
     let is_first = status.update_unreplicated_writes(|writes| writes.is_none());
     if is_first {
-        // The state folder may be lost with this time, so the log must have it for a replay.
+        // The state directory may be lost with this time, so the log must have it for a replay.
         let since = since.map_or("the start of this process".to_owned(), |since| format!("{since:.0}"));
         log_failure!(
             warn,
             diagnosis!(
                 "a replica of Redis {server} is stopped or hidden, and lacks the events since {since} or earlier. A \
-                 fail-over to it loses them"
+                 failover to it loses them"
             )
             .with_remedy(
-                "let it reach `master_link_status:up` before a fail-over, or set `wait_for_replicas` to the number of \
+                "let it reach `master_link_status:up` before a failover, or set `wait_for_replicas` to the number of \
                  all replicas"
             ),
             name = status.name,
@@ -79,7 +79,7 @@ pub(super) fn report_writes_lost_in_failover(status: &PipelineStatus, primary: &
     let promoted_at = info.numeric_field::<i64>("second_repl_offset");
     let was_promoted = promoted_at >= Some(0);
     let has_moved = |writes: &mut AcknowledgedWrites| writes.server != new_primary;
-    // After a fail-over and back, only the history differs.
+    // After a failover and back, only the history differs.
     let was_replaced = |writes: &mut AcknowledgedWrites| {
         has_moved(writes) || (was_promoted && info.text_field("master_replid") != Some(&writes.history))
     };
@@ -142,7 +142,7 @@ async fn poll_replica_state(
     let info = primary.fetch_info("replication").await.ok()?;
     let (sentinels, server) = (primary.sentinels.as_ref()?, &primary.address);
     if sentinels.has_replica_count_dropped(&info) {
-        // The next question then takes seconds, in which the clean-up must already wait.
+        // The next question then takes seconds, in which the cleanup must already wait.
         status.set_replica_warning(Some(ReplicationRisk::Unconfirmed));
     }
     let has_all = sentinels.check_write_survives_failover(server, &info).await;

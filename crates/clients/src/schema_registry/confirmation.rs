@@ -1,4 +1,4 @@
-//! Confirms the schema ids of published records, before the clean-up deletes their rows.
+//! Confirms the schema ids of published records, before the cleanup deletes their rows.
 //!
 //! If the registry has lost such an id, the row is the only readable copy of its event.
 
@@ -77,7 +77,7 @@ impl SchemaIdConfirmer {
                     warn,
                     diagnosis!(
                         "published records have a schema id that no registry of the file's encodings confirms, so \
-                         they may be unreadable, and the clean-up keeps their rows"
+                         they may be unreadable, and the cleanup keeps their rows"
                     )
                     .with_remedy(
                         "restore the registry with its old ids, or send the rows again with `tailpost replay --kept`, \

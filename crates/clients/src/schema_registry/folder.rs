@@ -1,4 +1,4 @@
-//! A folder of schema files that answers like a registry, for `tailpost test`.
+//! A directory of schema files that answers like a registry, for `tailpost test`.
 
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
@@ -10,7 +10,7 @@ use tailpost_config::syntax::schema_version::SchemaVersion;
 use super::resolve::{SchemaName, SchemasByVersion, StoredSchema, SubjectVersion};
 use super::{RegistryAnswer, SchemaPurpose, SchemaQuery, SchemaSelector};
 
-/// Each `/` of a subject is one more level of folders. The limit ends a loop of symbolic links.
+/// Each `/` of a subject is one more level of directories. The limit ends a loop of symbolic links.
 const MAX_LEVELS: usize = 10;
 
 #[derive(Debug, Default)]
@@ -95,12 +95,13 @@ impl RegistryFolder {
     }
 }
 
-/// `subject` has the names of the folders below the top folder. Files with other names than `NUMBER.ENDING` are skipped.
+/// `subject` has the names of the directories below the top directory. Files with other names than `NUMBER.ENDING` are
+/// skipped.
 fn list_schema_files(folder: &Path, subject: &[&str]) -> Result<Vec<SchemaFile>, RegistryFolderError> {
     if subject.len() > MAX_LEVELS {
         return Err(RegistryFolderError::new(
             folder,
-            format!("is more than {MAX_LEVELS} folders deep"),
+            format!("is more than {MAX_LEVELS} directories deep"),
         ));
     }
     let (entries, listed) = list_visible_entries(folder);

@@ -1,6 +1,6 @@
 //! Notices that a registry has lost or replaced an id which published records carry.
 //!
-//! Only the ids in use are watched. So the clean-up does not rely on this module, and confirms each row's ids itself.
+//! Only the ids in use are watched. So the cleanup does not rely on this module, and confirms each row's ids itself.
 
 use std::collections::{BTreeSet, VecDeque};
 

@@ -60,7 +60,7 @@ pub enum RegistryError {
     #[retry]
     Foreign { url: String, key: &'static str, code: u16 },
     #[error("schema registry {url} denies {right} access (HTTP status {code}){details}")]
-    #[remedy("correct `{key}`, or give that user the right to {right}")]
+    #[remedy("correct `{key}`, or give that user the permission to {right}")]
     Refused {
         url: String,
         key: &'static str,
@@ -157,7 +157,7 @@ impl SchemaQuery {
 
 /// An event can choose its subject. A URL drops `.` and `..`, and servers refuse control characters.
 fn is_valid_subject(subject: &str) -> bool {
-    // The clean-up's notes store the subject, so its length needs a bound.
+    // The cleanup's notes store the subject, so its length needs a bound.
     const MAX_CHARACTERS: usize = 512;
     !matches!(subject, "" | "." | "..")
         && subject.chars().count() <= MAX_CHARACTERS

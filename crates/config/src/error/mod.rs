@@ -36,7 +36,7 @@ impl ConfigErrors {
 }
 
 impl ConfigError {
-    /// Builds an error about a whole file or folder, without a line number.
+    /// Builds an error about a whole file or directory, without a line number.
     pub(crate) fn without_line_number(path: &Path, problem: FileProblem) -> Self {
         let violation = Violation {
             file: path.to_owned(),
@@ -91,7 +91,7 @@ pub enum FileProblem {
     Empty,
     #[error("the file contains a second YAML document: expected one pipeline per file")]
     SecondDocument,
-    #[error("no pipeline files in this folder: expected names that end in .yaml or .yml")]
+    #[error("no pipeline files in this directory: expected names that end in .yaml or .yml")]
     EmptyFolder,
     #[error("the pipeline name `{name}` is also used in {}: give each pipeline its own name", .other.display())]
     SameName { name: String, other: PathBuf },

@@ -359,7 +359,7 @@ fn fields_needed_by_sink(outbox: &OutboxConfig, source: &SourceConfig, sink: &Si
     fields
 }
 
-/// `None` for an outbox processor, and for a processor that may be meant only for ordinary tables.
+/// `None` for an outbox processor, and for a processor that may be meant only for captured tables.
 pub(super) fn fields_read_by_processor(processor: &ProcessorConfig, source: &SourceConfig) -> Option<InspectedFields> {
     let (id, tables, names): (_, _, Vec<_>) = match processor {
         ProcessorConfig::Filter(filter) if filter.outboxes => {

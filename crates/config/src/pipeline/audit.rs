@@ -21,7 +21,7 @@ keys! {
     /// The settings of the audit log (`spec.audit`), a file that records the outcome of each event.
     #[derive(Debug, Clone, PartialEq)]
     pub struct AuditConfig from AuditKeys {
-        /// The file to append to, relative to the state folder.
+        /// The file to append to, relative to the state directory.
         path: PathBuf = file_path().with_missing_key_hint("the path of the file to append lines to").required(),
         /// More members of each line, filled from the event's fields.
         fields: Vec<(String, Template)> = free_form_mapping("`{name: template}`", template_with_metadata_parser()).or_empty(),
@@ -101,7 +101,7 @@ impl AuditFieldNames {
 
 keys! {
     struct DispatchFileKeys {
-        /// The file to append to, relative to the state folder.
+        /// The file to append to, relative to the state directory.
         path: PathBuf = file_path().with_missing_key_hint("the path of the file to append dispatch records to").required(),
     }
 }

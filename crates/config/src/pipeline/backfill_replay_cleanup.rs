@@ -174,7 +174,7 @@ pub(super) fn set_source_replay_retention(
     }
 }
 
-/// Checks the clean-up against the source.
+/// Checks the cleanup against the source.
 pub(super) fn check_cleanup_against_source(
     reader: &mut ConfigReader<'_>,
     cleanup: KeyValue<Option<CleanupConfig>>,

@@ -62,8 +62,8 @@ pub(super) fn checkpoint_parser() -> ConfigValueParser<ParsedCheckpointConfig> {
     }));
     let types = TypeTagKey {
         what: "checkpoint type",
-        meaning: "The store: the state folder, a compacted topic in the sink's cluster, or a [shared \
-                  store](../operate/several-machines.md#shared-stores). `exactly_once` needs the type of its sink.",
+        meaning: "The store: the state directory, a compacted topic in the sink's cluster, or a [shared \
+            store](../operate/several-machines.md#shared-stores). `exactly_once` needs the type of its sink.",
         choices,
         unsupported: &[],
         guess: |_| Some("kafka"),

@@ -168,7 +168,7 @@ impl Pipeline {
     }
 
     /// Whether a sink encodes that the checkpoint does not wait for. Only the row can repair its record after a wrong or
-    /// lost schema, so the clean-up must wait for that sink.
+    /// lost schema, so the cleanup must wait for that sink.
     pub fn does_cleanup_wait_for_every_sink(&self) -> bool {
         match self.commit_policy {
             CommitPolicy::Required => self
@@ -179,7 +179,7 @@ impl Pipeline {
         }
     }
 
-    /// The sinks whose acknowledgements decide whether the clean-up may delete a row.
+    /// The sinks whose acknowledgements decide whether the cleanup may delete a row.
     pub fn sinks_counted_by_cleanup(&self) -> impl Iterator<Item = &SinkConfig> {
         let counts_all = self.commit_policy != CommitPolicy::Required || self.does_cleanup_wait_for_every_sink();
         let further = self.further_sinks.iter();

@@ -45,7 +45,8 @@ pub(crate) fn describe_pipeline_file_keys() -> Vec<KeyDescription> {
 }
 
 thread_local! {
-    /// Building the descriptions of all keys takes longer than reading a file, and a folder can have hundreds of files.
+    /// Building the descriptions of all keys takes longer than reading a file, and a directory can have hundreds of
+    /// files.
     static FILE: ConfigValueParser<FileKeys> = mapping(FileKeys::section());
 }
 

@@ -163,7 +163,7 @@ impl<'n> Mapping<'n> {
 
 pub(crate) struct ConfigReader<'e> {
     pub(crate) environment: &'e dyn Environment,
-    /// The folder that contains the pipeline file, used to resolve relative paths.
+    /// The directory that contains the pipeline file, used to resolve relative paths.
     pub(crate) folder: &'e Path,
     pub(crate) version: ApiVersion,
     pub(crate) violations: Vec<UnlocatedFinding<FileProblem>>,

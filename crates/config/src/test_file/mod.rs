@@ -66,7 +66,7 @@ pub struct TestFile {
     /// It has made-up addresses and secrets, so it must not connect to anything.
     pub pipeline: Pipeline,
     pub is_mariadb: bool,
-    /// The folder that takes the place of all schema registries.
+    /// The directory that takes the place of all schema registries.
     pub schema_folder: Option<PathBuf>,
     text: String,
 }
@@ -98,8 +98,8 @@ impl TestFile {
         let of_suite = suite.schemas.as_ref().map(|folder| path.with_file_name(folder));
         let schema_folder = of_suite.or_else(|| registries().find_map(|registry| registry.folder.clone()));
         if schema_folder.is_none() && registries().next().is_some() {
-            let message = "the pipeline uses a schema registry: set `schemas` to a folder with `SUBJECT/VERSION.avsc`, \
-                           `.proto` or `.json`";
+            let message = "the pipeline uses a schema registry: set `schemas` to a directory with \
+                `SUBJECT/VERSION.avsc`, `.proto` or `.json`";
             return Err(invalid_path_error(path, message));
         }
         Ok(Self {
@@ -172,7 +172,7 @@ pub(crate) fn is_test_file(path: &Path) -> bool {
     pipeline_file_name_for_test(path).is_some() && super::read_text(path).is_ok_and(has_only_tests)
 }
 
-/// Lists the test files of a folder, including broken ones. A file stands for itself.
+/// Lists the test files of a directory, including broken ones. A file stands for itself.
 pub fn list_test_files(path: &Path) -> Result<Vec<PathBuf>, ConfigError> {
     let is_pipeline = |file: &Path| super::read_text(file).is_ok_and(|text| has_top_level_key(&text, "apiVersion"));
     let files = super::list_yaml_files(path, |file| {
@@ -181,7 +181,7 @@ pub fn list_test_files(path: &Path) -> Result<Vec<PathBuf>, ConfigError> {
     files.map_err(|problem| match problem {
         FileProblem::EmptyFolder => invalid_path_error(
             path,
-            "no test files in this folder: expected names that end in .test.yaml",
+            "no test files in this directory: expected names that end in .test.yaml",
         ),
         problem => ConfigError::without_line_number(path, problem),
     })

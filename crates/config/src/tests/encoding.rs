@@ -60,7 +60,7 @@ fn an_encoding_that_may_surprise_gets_a_note() {
             "key_encoding: {type: avro, subject: '${event_type}'}",
             "lose their order",
         ),
-        ("id: pg1", "tables: [public.orders]", "ordinary tables stay JSON"),
+        ("id: pg1", "tables: [public.orders]", "captured tables stay JSON"),
     ] {
         assert!(
             notes(&plain.replace(from, to)).concat().contains(expected),

@@ -75,7 +75,7 @@ fn missing_variables_and_malformed_placeholders_are_config_errors() {
         ("${A:-${B}}", "a placeholder inside a placeholder"),
         (
             "${file:/nowhere/x}",
-            "file `/nowhere/x` cannot be read: no such file or folder",
+            "file `/nowhere/x` cannot be read: no such file or directory",
         ),
     ] {
         let line = violation(&with("id: pg1", &format!("id: \"{id}\"")));

@@ -25,7 +25,7 @@ fn a_collection_without_a_database_is_in_that_of_the_dsn() {
 #[test]
 fn what_mongodb_cannot_do_is_refused_with_one_line() {
     for (from, to, expected) in [
-        ("outbox: {", "tables: [orders], outbox: {", "ordinary collections"),
+        ("outbox: {", "tables: [orders], outbox: {", "captured collections"),
         (
             "outbox: {",
             "start: {backfill: {where: 'sent = 0'}}, outbox: {",

@@ -11,7 +11,7 @@ pub(super) struct ConversionState {
     /// The options of the Kafka Connect worker, if its properties file was given.
     pub(super) worker: Option<ConnectorOptions>,
     pub(super) report: ConversionReport,
-    /// Whether the connector captures ordinary tables as well as outboxes.
+    /// Whether the connector captures captured tables as well as outboxes.
     pub(super) has_ordinary: bool,
     /// Whether an event router adds extra columns to its records, beyond key and payload.
     pub(super) has_placed: bool,

@@ -6,8 +6,8 @@
 //! rest are reported as unknown. Finally, `validated` checks the result as `tailpost validate` does, so that an option
 //! is never reported as converted if tailpost would reject it.
 //!
-//! Much depends on whether the connector captures ordinary tables as well as outboxes (`captured`), because most
-//! options affect only the rows of ordinary tables.
+//! Much depends on whether the connector captures captured tables as well as outboxes (`captured`), because most
+//! options affect only the rows of captured tables.
 //!
 //! The meaning of each option comes from Debezium's documentation of its connectors and of "Outbox Event Router", and
 //! from the observed behavior of version 3.6.
@@ -441,7 +441,7 @@ fn assign_outboxes_to_router(
     shares
 }
 
-/// Splits the captured tables into outboxes and ordinary tables. `takes_all` is true if some router handles every
+/// Splits the captured tables into outboxes and captured tables. `takes_all` is true if some router handles every
 /// captured table.
 fn split_outboxes_and_tables(
     conversion: &mut ConversionState,

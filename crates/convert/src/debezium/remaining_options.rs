@@ -1,7 +1,7 @@
 //! Reports on the connector options that no other module converts: why an option is not needed, or what the user must
 //! do.
 //!
-//! The reasons apply to outbox events. The report says so when ordinary tables or the option's value change the answer.
+//! The reasons apply to outbox events. The report says so when captured tables or the option's value change the answer.
 
 use super::conversion_state::ConversionState;
 use super::settings::ConnectorOption;
@@ -22,7 +22,7 @@ const LOGGED: &str = "tailpost logs and counts errors, and handles them as `spec
 const NOT_NEEDED: &[(&[&str], &str)] = &[
     (
         &["database.allowPublicKeyRetrieval", "driver.allowPublicKeyRetrieval"],
-        "without TLS, tailpost requests the server's public key whenever the login needs it",
+        "without TLS, tailpost requests the server's public key whenever authentication needs it",
     ),
     (
         &[
@@ -214,8 +214,8 @@ const NOT_POSSIBLE: &[(&str, &str)] = &[
     ),
 ];
 
-/// Options that affect only ordinary tables, not outbox events. Each row has the option names, the reason why they are
-/// not needed without ordinary tables, and the outcome and report text with ordinary tables.
+/// Options that affect only captured tables, not outbox events. Each row has the option names, the reason why they are
+/// not needed without captured tables, and the outcome and report text with captured tables.
 const OF_TABLES: &[(&[&str], &str, OptionOutcome, &str)] = &[
     (
         &[
@@ -426,7 +426,7 @@ mod tests {
     use super::*;
     use crate::report::ConversionReport;
 
-    /// How the converter treats an option, depending on whether there are ordinary tables and placed columns.
+    /// How the converter treats an option, depending on whether there are captured tables and placed columns.
     fn outcome(name: &str, value: &str, has_ordinary: bool, has_placed: bool) -> OptionOutcome {
         let mut settings = ConnectorOptions::default();
         settings.insert(name, name, value);

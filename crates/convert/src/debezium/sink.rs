@@ -65,7 +65,7 @@ const NOT_NEEDED: [(&[&str], &str); 5] = [
     ),
 ];
 
-/// Builds the Kafka sink. `ordinary` holds the topic prefix and the database if ordinary tables are published as well
+/// Builds the Kafka sink. `ordinary` holds the topic prefix and the database if captured tables are published as well
 /// as outboxes.
 pub(super) fn build_kafka_sink(
     conversion: &mut ConversionState,
@@ -124,7 +124,7 @@ fn set_brokers(conversion: &mut ConversionState, config: &mut YamlMapping) {
     }
 }
 
-/// Sets the topic and envelope for changes of ordinary tables, to match Debezium's format without schemas. `key`
+/// Sets the topic and envelope for changes of captured tables, to match Debezium's format without schemas. `key`
 /// is the sink's key for the topic.
 pub(super) fn set_non_outbox_topic_and_envelope(
     conversion: &mut ConversionState,

@@ -10,7 +10,7 @@ use crate::yaml::{YamlMapping, YamlNode};
 const PATH: &str = "spec.source.config";
 const DEFAULT_SLOT: &str = "debezium";
 
-/// The captured data, split into outbox tables, ordinary tables and message prefixes.
+/// The captured data, split into outbox tables, captured tables and message prefixes.
 pub(super) struct SourceSelection {
     pub(super) outboxes: Vec<String>,
     pub(super) ordinary: Vec<String>,

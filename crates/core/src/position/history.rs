@@ -90,7 +90,7 @@ impl FirstRun {
     }
 }
 
-/// The events that PostgreSQL's second slot keeps, or that the clean-up leaves in the tables.
+/// The events that PostgreSQL's second slot keeps, or that the cleanup leaves in the tables.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RetentionWindow {
     /// The events before this time are gone, in microseconds since 1970.

@@ -25,7 +25,7 @@ pub struct MysqlPosition {
     /// informative, because another server has the same transactions at other offsets.
     #[serde(flatten)]
     pub place: BinlogCoordinates,
-    /// Transactions that are only partly processed. Normally there is at most one. After a fail-over the interrupted
+    /// Transactions that are only partly processed. Normally there is at most one. After a failover the interrupted
     /// transaction may not come next, so it stays in this list until it does.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub partial: Vec<MysqlPartial>,

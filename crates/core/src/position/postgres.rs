@@ -79,7 +79,7 @@ pub struct PostgresPosition {
     pub base: Lsn,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub partial: Option<Partial>,
-    /// The end of the last complete transaction or message that had events for this pipeline. After a fail-over, the
+    /// The end of the last complete transaction or message that had events for this pipeline. After a failover, the
     /// new server's log must reach this LSN. It need not reach `base`, which also advances while the pipeline is idle.
     #[serde(default)]
     pub last_event_end: Lsn,

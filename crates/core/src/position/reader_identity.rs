@@ -67,7 +67,7 @@ pub struct ReaderHistory {
     pub selections: SelectionHistory,
     /// `None` without `replay.keep`.
     pub kept_log: Option<RetentionWindow>,
-    /// The rows that the clean-up has left; `None` if the pipeline has never had one.
+    /// The rows that the cleanup has left; `None` if the pipeline has never had one.
     pub uncleaned: Option<RetentionWindow>,
     pub created_slots: CreatedSlots,
     /// When the pipeline last noticed that somebody else had changed its publication, in microseconds since 1970.

@@ -1,4 +1,4 @@
-//! The evidence that one outbox row was delivered. The clean-up deletes no row without it.
+//! The evidence that one outbox row was delivered. The cleanup deletes no row without it.
 
 mod schema_ref;
 

@@ -1,4 +1,4 @@
-//! The schemas with which a row's records were sent. The clean-up keeps the row if the registry has lost one of them.
+//! The schemas with which a row's records were sent. The cleanup keeps the row if the registry has lost one of them.
 
 use super::{length_prefixed_parts, push_length_prefixed};
 use crate::record::Record;

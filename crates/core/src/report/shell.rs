@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-/// The arguments that name a pipeline and its state folder in a command.
+/// The arguments that name a pipeline and its state directory in a command.
 pub fn pipeline_arguments(file_or_name: &Path, state_dir: &Path) -> String {
     let [pipeline, state_dir] = [file_or_name, state_dir].map(|path| quote_for_shell(&path.to_string_lossy()));
     format!("{pipeline} --state-dir {state_dir}")

@@ -4,7 +4,7 @@ use jiff::Timestamp;
 
 use crate::position::Position;
 
-/// How the last run with this state folder ended.
+/// How the last run with this state directory ended.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum LastRun {
     Unknown,

@@ -99,9 +99,9 @@ impl SourceStatus {
         self.0.enter_state(State::Starting);
     }
 
-    /// Enters the stand-by state, and logs it only if the state or its reason is new.
+    /// Enters the standby state, and logs it only if the state or its reason is new.
     pub fn enter_stand_by(&self, reason: Diagnosis) {
-        // A stand-by writes nothing, so it would never learn that these refusals have ended.
+        // A standby instance writes nothing, so it would never learn that these refusals have ended.
         for status in self.0.sink_statuses() {
             for access in [
                 RequiredAccess::SinkLogin,

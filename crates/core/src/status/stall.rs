@@ -146,7 +146,7 @@ mod tests {
             ..sends
         };
         for (case, evidence, present, expected) in [
-            ("a stand-by", stand_by, sends, None),
+            ("a standby instance", stand_by, sends, None),
             ("an idle outbox", idle, reads, None),
             ("a pause", old, rests, None),
             ("a mute source", old, reads, Some((Source, 900))),

@@ -21,7 +21,7 @@ pub struct OutboxSize {
     pub bytes: u64,
 }
 
-/// The old outbox rows that the clean-up keeps, because nothing shows that they were delivered.
+/// The old outbox rows that the cleanup keeps, because nothing shows that they were delivered.
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct KeptRows {
     pub rows: u64,

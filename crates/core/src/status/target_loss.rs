@@ -26,7 +26,7 @@ pub struct AcknowledgedWrites {
 pub enum ReplicationRisk {
     NotAskedYet,
     InfoRefused,
-    /// A server does not answer, a replica is away or catches up, or a fail-over is under way.
+    /// A server does not answer, a replica is away or catches up, or a failover is under way.
     Unconfirmed,
 }
 
@@ -49,7 +49,7 @@ pub enum TargetLoss {
     },
 }
 
-/// What the next process must know of one sink, so that its clean-up does not delete the last copy of an event.
+/// What the next process must know of one sink, so that its cleanup does not delete the last copy of an event.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct TargetLossState {
     pub sink: String,
@@ -88,7 +88,7 @@ impl StatusFields {
 }
 
 impl PipelineStatus {
-    /// Raises the alert `failed`. The pipeline of a required sink is then not ready, so its clean-up deletes nothing.
+    /// Raises the alert `failed`. The pipeline of a required sink is then not ready, so its cleanup deletes nothing.
     pub fn report_data_lost_by_target(&self, loss: TargetLoss) {
         log_failure!(
             error,
@@ -104,7 +104,7 @@ impl PipelineStatus {
     pub(super) fn describe_data_lost_by_target(&self, loss: &TargetLoss) -> Diagnosis {
         let sink = &self.sink;
         let cleanup = if self.required {
-            ", and the clean-up waits until a reload"
+            ", and the cleanup waits until a reload"
         } else {
             ""
         };
@@ -132,7 +132,7 @@ impl PipelineStatus {
                 writes.since_second,
             ),
             TargetLoss::UnreadableNote { file } => {
-                (format!("the note of possible losses in {file} cannot be read"), None)
+                (format!("the record of possible losses in {file} cannot be read"), None)
             }
         };
         let time = match since_second.and_then(|second| Timestamp::from_second(second).ok()) {
@@ -212,7 +212,7 @@ impl PipelineStatus {
         fields.replicas_complete_at = Some(Timestamp::now());
     }
 
-    /// Whether a fail-over could still lose delivered events, so that the clean-up must keep their rows.
+    /// Whether a failover could still lose delivered events, so that the cleanup must keep their rows.
     pub fn must_keep_delivered_rows(&self) -> bool {
         self.sink_statuses().filter(|status| status.required).any(|status| {
             let fields = status.lock_fields();

@@ -38,7 +38,7 @@ pub struct Totals {
     /// Number of dead letter notifications that the webhook accepted. `notices_failed` counts the failed requests.
     pub notices_taken: u64,
     pub notices_failed: u64,
-    /// Outbox rows that the clean-up has deleted.
+    /// Outbox rows that the cleanup has deleted.
     pub cleaned_rows: u64,
     pub dropped_partitions: u64,
     pub cleanup_failures: u64,

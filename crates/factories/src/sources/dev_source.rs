@@ -1,4 +1,5 @@
-//! The source of `run --dev`. It waits where another source halts for its set-up, and starts afresh where that halts at a gap.
+//! The source of `run --dev`. It waits where another source halts for its setup, and starts afresh where that halts at
+//! a gap.
 //!
 //! Most resets need no new start: a binlog and an oplog have the new table's rows, and PostgreSQL's stream adopts the table.
 

@@ -102,7 +102,7 @@ pub fn open_row_sampler(config: &SourceConfig) -> BoxFuture<'_, Result<Box<dyn R
     Box::pin(async move { rows_of(config).open_sampler(config).await })
 }
 
-/// Adds the lines of `tailpost check` about the old rows, a refill and the clean-up to those about the database.
+/// Adds the lines of `tailpost check` about the old rows, a refill and the cleanup to those about the database.
 /// `beginning` is `None` if the checkpoint could not be read.
 pub fn check_rows<'a>(
     pipeline: &'a Pipeline,

@@ -73,7 +73,7 @@ pub enum AlertKind {
     NotCaptured,
     /// Events are skipped because the pipeline file selects less than the checkpoint did.
     LeftOut,
-    /// The clean-up keeps old rows, because nothing shows that they were delivered.
+    /// The cleanup keeps old rows, because nothing shows that they were delivered.
     KeptRows,
     /// The pipeline has refilled a gap in the log within the last day.
     Refilled,

@@ -77,7 +77,7 @@ pub(crate) const METRICS: &[Metric] = &[
         name: "events_processed",
         unit: "events",
         labels: &["processor"],
-        help: "Events that a processor accepted or filtered out, including repeats",
+        help: "Events that a processor accepted or filtered out, including duplicates",
         reading: MetricReading::Counter(|_, s, add| {
             let mut processed = s.totals.processed.iter();
             processed.try_for_each(|(processor, count)| add(&[("processor", processor)], *count))
@@ -294,7 +294,7 @@ pub(crate) const METRICS: &[Metric] = &[
         name: "access_denied",
         unit: "0 or 1",
         labels: &[],
-        help: "1 while the pipeline waits for a refused login, right or certificate",
+        help: "1 while the pipeline waits for refused credentials, privileges or certificates",
         reading: MetricReading::Gauge(|s| Some(bool_as_gauge(!s.denied.is_empty()))),
     },
     Metric {
@@ -308,7 +308,7 @@ pub(crate) const METRICS: &[Metric] = &[
         name: "left_out_events",
         unit: "events",
         labels: &[],
-        help: "Events skipped because the pipeline file selects less than before; 0 once that is confirmed",
+        help: "Events skipped because a table or prefix was removed from the pipeline file; 0 once that is confirmed",
         reading: MetricReading::Gauge(|s| {
             let count = s
                 .left_out
@@ -380,14 +380,14 @@ pub(crate) const METRICS: &[Metric] = &[
         name: "cleanup_rows",
         unit: "rows",
         labels: &[],
-        help: "Delivered outbox rows that the clean-up deleted",
+        help: "Delivered outbox rows that the cleanup deleted",
         reading: MetricReading::Counter(|_, s, add| add(&[], s.totals.cleaned_rows)),
     },
     Metric {
         name: "cleanup_partitions",
         unit: "partitions",
         labels: &[],
-        help: "Outbox partitions that the clean-up dropped",
+        help: "Outbox partitions that the cleanup dropped",
         reading: MetricReading::Counter(|_, s, add| add(&[], s.totals.dropped_partitions)),
     },
     Metric {
@@ -408,7 +408,7 @@ pub(crate) const METRICS: &[Metric] = &[
         name: "cleanup_failures",
         unit: "errors",
         labels: &[],
-        help: "Clean-up runs that failed",
+        help: "Cleanup runs that failed",
         reading: MetricReading::Counter(|_, s, add| add(&[], s.totals.cleanup_failures)),
     },
     Metric {

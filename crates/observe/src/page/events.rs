@@ -27,7 +27,7 @@ pub(super) fn render(view: &PipelineView<'_>) -> String {
     let last =
         events_newest_first(view, |recent| &recent.last).map(|(sink, event)| event_row(sink, event, "Committed"));
     let dead = events_newest_first(view, |recent| &recent.dead_letters).map(|(sink, event)| {
-        let mut row = event_row(sink, event, "Put aside");
+        let mut row = event_row(sink, event, "Failed at");
         row.push(("Error", escape_with_code_spans(&event.error)));
         row
     });
@@ -90,7 +90,7 @@ fn event_row(sink: &str, event: &ListedEvent, time_heading: &'static str) -> Eve
         ("Type", HtmlEscaped(&event.event_type).to_string()),
         ("Key", render_code_tag(&event.key)),
         ("Topic or target", render_code_tag(&event.target)),
-        ("Fate", format!(r#"<b class="fate {class}">{outcome}</b>"#)),
+        ("Status", format!(r#"<b class="fate {class}">{outcome}</b>"#)),
     ]
 }
 

@@ -17,7 +17,7 @@ pub(super) fn render_pipeline_counts(views: &[PipelineView<'_>]) -> String {
         let Some(first) = group.first() else { continue };
         let level = first.health.level;
         let words = match level {
-            Urgency::Trouble => "in trouble",
+            Urgency::Trouble => "unhealthy",
             Urgency::Warning => "with warnings",
             Urgency::Inactive => "not streaming",
             Urgency::Fine => "fine",

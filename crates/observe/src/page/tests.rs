@@ -179,7 +179,7 @@ fn each_pipeline_state_maps_to_an_urgency_and_a_label() {
                 reason: reason().into(),
             }),
             Urgency::Inactive,
-            "stand-by",
+            "standby",
         ),
         (entered(State::Stopped), Urgency::Inactive, "stopped"),
         (paused, Urgency::Inactive, "paused"),

@@ -60,7 +60,7 @@ impl EnvelopeWriter {
         }
     }
 
-    /// Builds the record's value for a change of an ordinary table. Any headers of the envelope are added to `headers`.
+    /// Builds the record's value for a change of a captured table. Any headers of the envelope are added to `headers`.
     pub(super) fn encode_row_change(
         &mut self,
         event: &ChangeEvent,

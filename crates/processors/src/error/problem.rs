@@ -382,7 +382,7 @@ pub enum MissingValueRemedy {
 
 fn describe_sequence_fault(fault: SequenceFault) -> &'static str {
     match fault {
-        SequenceFault::Repeat => "which is a repeat",
+        SequenceFault::Repeat => "which is a duplicate",
         SequenceFault::Gap => "which leaves a gap",
         SequenceFault::Backwards => "which goes backwards",
     }

@@ -38,13 +38,13 @@ pub(crate) struct TopicResolver {
 #[derive(Debug)]
 pub(crate) enum SinkTopic {
     None,
-    /// The sink's template applies only to changes of ordinary tables.
+    /// The sink's template applies only to changes of captured tables.
     OfTables,
     Template(CompiledTemplate<OutboxField>),
 }
 
 impl SinkTopic {
-    /// If the source also reads ordinary tables, a template that uses only names such as `source.table` is meant for
+    /// If the source also reads captured tables, a template that uses only names such as `source.table` is meant for
     /// those tables. Using it for outbox events would mix them with row changes. A constant topic applies to all
     /// events.
     pub(crate) fn new(topic: Option<&Template>, has_tables: bool, names: &mut FieldRegistry) -> Self {

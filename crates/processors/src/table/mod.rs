@@ -1,4 +1,4 @@
-//! Builds the record for a change of an ordinary table, with the sink's topic, key and envelope.
+//! Builds the record for a change of a captured table, with the sink's topic, key and envelope.
 //!
 //! Without a key template, the key is the table's own key as a JSON object. If the template finds a null, the record
 //! has no key. If the log lacks a value that the template needs, the change is an error. Otherwise it could go to a
@@ -25,7 +25,7 @@ use super::template::{CompiledTemplate, RenderOutcome, sink_payload};
 use super::unknown_columns::{UnknownColumn, UnknownColumns};
 use super::{SinkRecordSettings, SinkTarget};
 
-/// Builds records from the changes of ordinary tables.
+/// Builds records from the changes of captured tables.
 #[derive(Debug)]
 pub(super) struct TableRecordBuilder {
     source_id: String,

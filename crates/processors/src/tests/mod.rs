@@ -110,7 +110,7 @@ fn an_updated_outbox_row_is_handled_by_the_update_policy_of_the_first_matching_p
     assert_eq!(
         error.policy_config_key(),
         "errors.invalid",
-        "an ordinary table's, and without its row"
+        "a captured table's, and without its row"
     );
 }
 

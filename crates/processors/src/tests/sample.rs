@@ -119,7 +119,7 @@ pub(crate) fn chain_of(processors: &[pipeline::ProcessorConfig], sink: &pipeline
     )
 }
 
-/// A chain for a pipeline that also reads ordinary tables.
+/// A chain for a pipeline that also reads captured tables.
 pub(crate) fn chain_beside_tables(outbox: pipeline::OutboxConfig, sink: &pipeline::KafkaConfig) -> ProcessorChain {
     let sink = pipeline::SinkConfig::Kafka(sink.clone());
     let sink_settings = SinkRecordSettings {

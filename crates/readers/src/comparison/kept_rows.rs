@@ -1,4 +1,4 @@
-//! Looks into the target for the rows that the clean-up keeps, so that `replay --kept` sends only the others.
+//! Looks into the target for the rows that the cleanup keeps, so that `replay --kept` sends only the others.
 
 use jiff::Timestamp;
 use tailpost_config::Pipeline;
@@ -46,7 +46,7 @@ pub async fn find_kept_rows_in_target(
                 "a row does not tell all of its envelope".into(),
             ));
         }
-        Some(reason) => return Err(reason.into()),
+        Some(reason) => return Err(reason),
         None => {}
     }
     let begun_us = Timestamp::now().as_microsecond();

@@ -23,7 +23,7 @@ pub(super) struct EventLabel {
     pub(super) kept_row: Option<KeptRowLabel>,
 }
 
-/// A row that the clean-up keeps, and the schemas of its record.
+/// A row that the cleanup keeps, and the schemas of its record.
 pub(super) struct KeptRowLabel {
     pub(super) table: String,
     pub(super) fingerprint: Vec<u8>,

@@ -231,7 +231,7 @@ fn summarize_found_copies(wanted: &Fingerprint, copies: &[TargetRecord]) -> Foun
         has_other_headers: wanted.headers != found.headers,
         has_other_value: wanted.value != found.value,
         has_earlier_encoding: copies[0].has_earlier_encoding,
-        // The change of an ordinary table is plain today too.
+        // The change of a captured table is plain today too.
         is_plain_after_encoded: copies
             .iter()
             .any(|copy| copy.has_earlier_encoding && copy.is_plain_after_encoded),

@@ -34,7 +34,7 @@ pub type StartProgress = fn(&'static str) -> ShowProgress;
 /// Takes the count, and the finished part from 0 to 1 if that is known. Dropping it ends the display.
 pub type ShowProgress = Box<dyn FnMut(u64, Option<f64>) + Send>;
 
-pub const TEMPORARY_FILE_REMEDY: &str = "set TMPDIR to a writable folder with free space";
+pub const TEMPORARY_FILE_REMEDY: &str = "set TMPDIR to a writable directory with free space";
 
 pub(crate) fn describe_temporary_file_error(error: &io::Error) -> Diagnosis {
     diagnosis!("cannot use a temporary file: {error}").with_remedy(TEMPORARY_FILE_REMEDY)

@@ -103,7 +103,8 @@ pub(super) fn missing_record_difference(built: &Record) -> RecordDifference {
 pub(super) fn extra_record_difference(found: &Record) -> RecordDifference {
     RecordPart::Record.into_difference(
         format!("`{}` got a record that this file does not make", found.topic),
-        "unless it is a repeat or comes from another producer, check `outbox` and `tables` of the source, and the filters",
+        "unless it is a duplicate or comes from another producer, check `outbox` and `tables` of the source, and the \
+         filters",
     )
 }
 

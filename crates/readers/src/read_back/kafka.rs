@@ -440,7 +440,7 @@ fn explain_read_error(topic: &str, error: &KafkaError) -> DeliveryError {
     match error.rdkafka_error_code() {
         Some(RDKafkaErrorCode::TopicAuthorizationFailed) => {
             DeliveryError::refused(diagnosis!("the Kafka user may not read topic `{topic}`").with_remedy(
-                "grant the ACL Read on the topic, or use a copy of the pipeline file with a consumer's login",
+                "grant the ACL Read on the topic, or use a copy of the pipeline file with a consumer's credentials",
             ))
         }
         _ => DeliveryError::unavailable(format!("cannot read topic `{topic}`: {error}")),

@@ -44,7 +44,7 @@ pub struct ReplayRequest {
     pub is_dry_run: bool,
     /// The records that it holds back count as published.
     pub guard: Option<Arc<NewerRecordGuard>>,
-    /// Gets the rows whose records the target acknowledges; `None` if the replay does not count for the clean-up.
+    /// Gets the rows whose records the target acknowledges; `None` if the replay does not count for the cleanup.
     pub notes: Option<Arc<DeliveryNotes>>,
 }
 

@@ -105,7 +105,7 @@ pub(crate) struct RelayParts<S> {
     pub status: Arc<PipelineStatus>,
     /// Handle to the writer of the audit log and the dispatch records; `None` if the pipeline writes neither.
     pub audit_sender: Option<AuditSender>,
-    /// The notes for the clean-up; `None` if there is no clean-up, or it does not wait for this sink.
+    /// The notes for the cleanup; `None` if there is no cleanup, or it does not wait for this sink.
     pub notes: Option<Arc<DeliveryNotes>>,
     /// State of the search for a refused record, from the previous session.
     pub search_state: RefusalSearchState,

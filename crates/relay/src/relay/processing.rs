@@ -105,8 +105,8 @@ fn report_notice(processor: &str, notice: Notice, status: &PipelineStatus, throt
         Notice::DuplicateIds(outbox) => tracing::warn!(
             %processor,
             outbox,
-            "different events have the same id, so a target or a consumer may drop them as repeats; unless they are \
-             repeats, set `columns.event_id` of the outbox processor to a unique field or to null"
+            "different events have the same id, so a target or a consumer may drop them as duplicates; unless they \
+             are duplicates, set `columns.event_id` of the outbox processor to a unique field or to null"
         ),
         Notice::NullValue(outbox) => {
             log_failure!(

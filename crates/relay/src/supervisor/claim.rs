@@ -1,8 +1,8 @@
 //! Claims a pipeline whose checkpoint is shared with other machines, at the start of each session.
 //!
 //! First the source takes its lock, then older instances are fenced off from the sink and the store, and only then is
-//! the checkpoint read. In any other order, a stand-by would fence the active instance or resume from an outdated
-//! position.
+//! the checkpoint read. In any other order, a standby instance would fence the active instance or resume from an
+//! outdated position.
 
 use tailpost_core::position::Position;
 use tailpost_core::status::RequiredAccess;

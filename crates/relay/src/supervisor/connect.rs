@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep};
 
 /// A connection that lasted this long counts as healthy and resets the back-off.
 const MIN_HEALTHY_UPTIME: Duration = Duration::from_secs(10);
-/// How often a stand-by checks whether it can take over the source.
+/// How often a standby instance checks whether it can take over the source.
 const STAND_BY: Duration = Duration::from_secs(1);
 
 /// Runs the source and reconnects it after temporary errors.
@@ -128,9 +128,7 @@ impl<P: PartsFactory> SourceConnector<P> {
 
 /// Enters the waiting state, and logs it only if the state or its reason is new.
 fn enter_waiting_for_other_reader(status: &PipelineStatus, reason: Diagnosis) {
-    let state = State::Waiting {
-        reason: reason.clone().into(),
-    };
+    let state = State::Waiting { reason: reason.clone() };
     if status.state() != state {
         log_failure!(warn, reason = reason, "waiting for another reader to end");
     }
@@ -144,25 +142,25 @@ pub(super) fn report_restart(status: &PipelineStatus, part: PipelinePart, reason
     status.update_totals(|totals| totals.restarts += 1);
     let has_changed = status.state()
         != State::Waiting {
-            reason: reason.to_owned().into(),
+            reason: reason.to_owned(),
         };
     if has_changed {
         log_failure!(
             warn,
             error = reason,
             wait_ms = wait.as_millis(),
-            "{what} is started again"
+            "{what} is reconnecting"
         );
     } else {
         log_failure!(
             debug,
             error = reason,
             wait_ms = wait.as_millis(),
-            "{what} is started again"
+            "{what} is reconnecting"
         );
     }
     status.enter_state(State::Waiting {
-        reason: reason.to_owned().into(),
+        reason: reason.to_owned(),
     });
 }
 

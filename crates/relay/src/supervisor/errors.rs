@@ -52,14 +52,14 @@ impl PipelineError {
             let command = format!("tailpost give-up --stopped {pipeline} '{at}' {folder}");
             match cause {
                 HaltError::Process { error } if error.has_lost_unmaskable_value() => format!(
-                    "correcting the mask loses nothing; `{command}` puts the event aside, but loses that value unless \
-                     a table or a kept log has it"
+                    "correcting the mask loses nothing; `{command}` makes the event a dead letter, but loses that \
+                     value unless a table or a kept log has it"
                 ),
-                _ if sink.is_empty() => format!("`{command}` puts it aside"),
+                _ if sink.is_empty() => format!("`{command}` makes it a dead letter"),
                 HaltError::Rejected { .. } => {
-                    format!("`{command}{sink}` puts it aside (without --sink if other sinks refuse it too)")
+                    format!("`{command}{sink}` makes it a dead letter (without --sink if other sinks refuse it too)")
                 }
-                _ => format!("`{command}` puts it aside (with{sink} if the other sinks take it)"),
+                _ => format!("`{command}` makes it a dead letter (with{sink} if the other sinks take it)"),
             }
         });
         self.diagnosis().with_remedies(hint).with_remedies(remedy)

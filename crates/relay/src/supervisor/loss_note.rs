@@ -1,4 +1,4 @@
-//! Keeps over a restart which events a replica of a target lacks, and which a fail-over or a changed schema id has lost.
+//! Keeps over a restart which events a replica of a target lacks, and which a failover or a changed schema id has lost.
 
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -56,7 +56,7 @@ async fn warn_of_given_up_events(mut counter: DeadLetterCounter, arguments: Stri
     {
         log_failure!(
             warn,
-            diagnosis!("given-up events wait in the state folder").with_remedy(format!(
+            diagnosis!("given-up events wait in the state directory").with_remedy(format!(
                 "send them with `tailpost dlq replay {arguments} --given-up --all`"
             )),
             count = counts.open
@@ -113,7 +113,7 @@ async fn measure_outbox_tables(source: SourceConfig, mut counter: MetricTaskStat
     }
 }
 
-/// A stand-by counts only in its own files, and leaves the servers to the active instance.
+/// A standby instance counts only in its own files, and leaves the servers to the active instance.
 fn may_count(state: &State, is_remote: bool) -> bool {
     match state {
         State::Starting => false,

@@ -132,7 +132,7 @@ pub async fn run(
 pub fn report_end(status: &PipelineStatus, failure: Option<Diagnosis>) {
     if let Some(reason) = failure {
         log_failure!(error, error = reason, "pipeline failed and has stopped");
-        return status.enter_state(State::Failed { reason: reason.into() });
+        return status.enter_state(State::Failed { reason: reason });
     }
     status.enter_state(State::Stopped);
     let totals = status.snapshot().totals;

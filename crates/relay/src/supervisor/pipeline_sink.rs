@@ -23,7 +23,7 @@ pub(crate) struct PipelineSink {
     pub(super) status: Arc<PipelineStatus>,
     /// Whether the pipeline always waits for this sink: it is required, and the commit policy is not a quorum.
     pub(super) is_waited_for: bool,
-    /// Whether the sink's acknowledgement counts for the clean-up.
+    /// Whether the sink's acknowledgement counts for the cleanup.
     signs_receipts: bool,
 }
 

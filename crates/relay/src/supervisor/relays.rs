@@ -63,7 +63,7 @@ impl<P: PartsFactory> Supervisor<P> {
             optional: JoinSet::new(),
             fan_out: JoinSet::new(),
             followers: JoinSet::new(),
-            // A take-over by another instance aborts all sinks. A failed session aborts only the sinks that are not
+            // A takeover by another instance aborts all sinks. A failed session aborts only the sinks that are not
             // required.
             abort_optional: signals.abandon.child_token(),
             quorum_lost: CancellationToken::new(),
@@ -139,7 +139,7 @@ impl<P: PartsFactory> Supervisor<P> {
         is_shared: bool,
     ) -> Relay<P::Sink> {
         let configured = &self.sinks[required.sink_index];
-        // A transactional sink needs no take-over check, because its target fences the old instance.
+        // A transactional sink needs no takeover check, because its target fences the old instance.
         let overtakable = is_shared && !configured.pipeline.sink.is_exactly_once();
         Relay::new(RelayParts {
             counted: configured.status.snapshot().totals.events_to_reread_on_restart(),

@@ -378,7 +378,7 @@ impl<P: PartsFactory> Supervisor<P> {
     }
 }
 
-/// Sorts the end of a source. After a take-over the next session tries to get the source's lock back. Any other error
+/// Sorts the end of a source. After a takeover the next session tries to get the source's lock back. Any other error
 /// ends the pipeline.
 #[expect(clippy::result_large_err, reason = "called once per session")]
 fn classify_source_end(ended: Result<(), SourceError>) -> Result<Option<SessionError>, PipelineError> {

@@ -1,4 +1,4 @@
-//! Background tasks that look after the database: the clean-up, and the slot that keeps the log for replays.
+//! Background tasks that look after the database: the cleanup, and the slot that keeps the log for replays.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -21,7 +21,7 @@ use super::loss_note::TargetLossNote;
 
 #[derive(Default)]
 pub(super) struct MaintenanceTasks {
-    /// `None` if the pipeline has no clean-up.
+    /// `None` if the pipeline has no cleanup.
     pub(super) notes: Option<Arc<DeliveryNotes>>,
     pub(super) give_up: Option<DeleteUnpublishedTrigger>,
     endless: JoinSet<()>,

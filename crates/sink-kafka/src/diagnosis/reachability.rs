@@ -102,7 +102,7 @@ pub(crate) fn fetch_cluster_metadata(
             client.poll(Duration::ZERO);
         }
         if let Some(refusal) = watch.refusal.get() {
-            return Err(UnreachableReason::NoAnswer(refusal.clone().into()));
+            return Err(UnreachableReason::NoAnswer(refusal.clone()));
         }
         // librdkafka asks for the brokers by itself. After that answer it closes the connection to the configured
         // address, and our request is lost if its answer has not arrived yet.

@@ -273,10 +273,7 @@ impl JetstreamClient {
         let limit = self.attempt_timeout;
         let remedy = match lookups.get(subject) {
             Some(Ok(false)) => {
-                return DeliveryVerdict::retry_later(
-                    AttemptFailure::Missing,
-                    no_stream_error_text(name, subject).into(),
-                );
+                return DeliveryVerdict::retry_later(AttemptFailure::Missing, no_stream_error_text(name, subject));
             }
             _ if is_silent => {
                 let why = diagnosis!(

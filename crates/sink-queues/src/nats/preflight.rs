@@ -184,7 +184,7 @@ fn check_stream_settings(metadata: &str, stream: &StreamSettings) -> Vec<Finding
         ),
     ];
     let summary = format!(
-        "has {} storage, with replicas: {}; drops repeats within {window:?}",
+        "has {} storage, with replicas: {}; deduplicates within {window:?}",
         stream.storage, stream.num_replicas
     );
     let warnings = risks

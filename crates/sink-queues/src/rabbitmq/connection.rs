@@ -172,8 +172,11 @@ fn connect_failure(address: &HostPort, error: &lapin::Error) -> DeliveryError {
             if matches!(error.get_id(), 403 | 530) && !error.get_message().as_str().contains("limit") =>
         {
             DeliveryError::refused(
-                diagnosis!("RabbitMQ {address} answers `{}`, expected a login", error.get_message())
-                    .with_remedy("correct `username`, `password` or the virtual host in `url` of the sink"),
+                diagnosis!(
+                    "RabbitMQ {address} answers `{}`, expected valid credentials",
+                    error.get_message()
+                )
+                .with_remedy("correct `username`, `password` or the virtual host in `url` of the sink"),
             )
         }
         _ => DeliveryError::unavailable(

@@ -289,7 +289,7 @@ impl RabbitmqClient {
         let (exchange, routing_key) = self.exchange_and_routing_key(record);
         let why = diagnosis!(
             "a queue on {} rejects routing key `{routing_key}` of exchange `{exchange}` (nack). One event is retried \
-             for all, and the exchange's other queues get each retry as a repeat",
+             for all, and the exchange's other queues get each retry as a duplicate",
             self.name
         )
         .with_remedy("let the queue's consumers catch up, raise its length limit, or start its node");

@@ -20,7 +20,7 @@ pub(crate) async fn check_rabbitmq_sink(
 ) -> Result<Vec<Finding>, DeliveryError> {
     let connection = AmqpConnection::connect(&config.servers).await?;
     let name = format!("RabbitMQ {}", config.servers);
-    let text = "accepts the login; the queues' length limits, TTL and durability are not visible";
+    let text = "accepts the credentials; the queues' length limits, TTL and durability are not visible";
     let mut findings = vec![Finding::good(&name, text)];
     findings.extend(non_persistent_warning(config));
     let exchange = Some(&config.exchange).filter(|exchange| exchange.is_constant());

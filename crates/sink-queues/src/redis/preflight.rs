@@ -65,7 +65,7 @@ async fn check_server_setup(
     config: &RedisConfig,
 ) -> Result<Vec<Finding>, DeliveryError> {
     let name = format!("Redis {}", connection.address);
-    let mut findings = vec![Finding::good(&name, "accepts the login")];
+    let mut findings = vec![Finding::good(&name, "accepts the credentials")];
     trim::check_server_supports_max_age(connection, config).await?;
     let info = connection.fetch_info("default").await?;
     let replicas = info.numeric_field::<u32>("connected_slaves");
@@ -105,7 +105,7 @@ async fn check_server_setup(
     if with_stopped.max(replicas.map(u64::from)) > Some(config.wait.replicas.into()) {
         warn(
             diagnosis!(
-                "has more replicas than `wait_for_replicas`, so a fail-over after a crash, or to a replica that has \
+                "has more replicas than `wait_for_replicas`, so a failover after a crash, or to a replica that has \
                  not caught up, can lose acknowledged records"
             )
             .with_remedy("raise `wait_for_replicas`"),
@@ -119,7 +119,7 @@ async fn check_server_setup(
                 .is_none())
     {
         warn(
-            diagnosis!("refuses INFO or WAIT, so a planned fail-over can lose records")
+            diagnosis!("refuses INFO or WAIT, so a planned failover can lose records")
                 .with_remedy("allow the user `+info +wait` on every server"),
         );
     }

@@ -1,7 +1,7 @@
 //! Exactly once: the records and the checkpoint go into one `MULTI`.
 //!
-//! A session keeps its connections and ends with them. After a fail-over, the next session reads the checkpoint of the new
-//! primary, which has exactly the records before that checkpoint.
+//! A session keeps its connections and ends with them. After a failover, the next session reads the checkpoint of the
+//! new primary, which has exactly the records before that checkpoint.
 
 use std::collections::HashSet;
 use std::mem;

@@ -52,8 +52,8 @@ impl DroppedDuplicates {
                         warn,
                         diagnosis!(
                             "the target drops events whose ids it has seen. That is harmless if the last run was \
-                             killed, which this state folder does not show; otherwise different events have the same \
-                             id"
+                             killed, which this state directory does not show; otherwise different events have the \
+                             same id"
                         )
                         .with_remedy("set a new `id_prefix` of the sink, and send them again with `tailpost replay`")
                     );
@@ -67,12 +67,13 @@ impl DroppedDuplicates {
             log_failure!(
                 warn,
                 diagnosis!(
-                    "the target dropped an event as a repeat at its first sending, because another message has its id"
+                    "the target dropped an event as a duplicate at its first sending, because another message has its \
+                     id"
                 )
                 .with_remedy(
                     "if another pipeline uses the same ids, or a restore or TRUNCATE has set their counter back, set \
-                     a new `id_prefix` of the sink; if the application repeats ids, set `columns.event_id` to a \
-                     unique field or to null; then send the event again with `tailpost replay`"
+                     a new `id_prefix` of the sink; if the application reuses ids, set `columns.event_id` to a unique \
+                     field or to null; then send the event again with `tailpost replay`"
                 ),
                 topic = one_line_excerpt(record.topic.as_bytes()),
                 event_id = record

@@ -1,5 +1,5 @@
 //! Converts a file-and-offset position to a GTID position once the server has `gtid_mode = ON`. Only GTIDs survive a
-//! fail-over.
+//! failover.
 
 use std::mem;
 

@@ -73,7 +73,7 @@ impl MysqlServerInfo {
     pub(crate) async fn query(client: &mut MysqlClient) -> Result<Self, MysqlError> {
         let flavor = flavor_from_version(client.version())?;
         let variables = ServerVariables::query(client).await?;
-        // An Aurora reader instance has no binlog. The cluster's address briefly points to a reader after a fail-over.
+        // An Aurora reader instance has no binlog. The cluster's address briefly points to a reader after a failover.
         if variables.is_on("innodb_read_only") {
             return Err(MysqlError::ReadOnly);
         }

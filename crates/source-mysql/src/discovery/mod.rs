@@ -113,7 +113,7 @@ impl MysqlDiscovery {
         Ok(rows.iter().flatten().flatten().all(|mode| mode == "ON"))
     }
 
-    /// Prefers GTIDs, which need no privilege and stay valid after a fail-over.
+    /// Prefers GTIDs, which need no privilege and stay valid after a failover.
     pub(crate) async fn query_log_end(&mut self) -> Result<FirstStart, MysqlError> {
         let statement = match flavor_from_version(self.client.version())? {
             Flavor::Mysql => "SELECT IF(@@GLOBAL.gtid_mode = 'ON', @@GLOBAL.gtid_executed, '')",

@@ -30,7 +30,7 @@ const MAX_CHECK_AGE: Duration = Duration::from_secs(8);
 const TAKING: &str = "take the pipeline's lock";
 
 /// A further lock beside the identity locks, which an instance without a checkpoint holds until it has chosen its start position.
-/// If the instance ends before that, it has sent nothing, and its stand-by may make the first start.
+/// If the instance ends before that, it has sent nothing, and its standby may make the first start.
 const WITHOUT_POSITION: i64 = 0;
 
 /// The named lock of one pipeline.
@@ -225,7 +225,7 @@ impl HeldLock {
         self.seen
     }
 
-    /// Shows the stand-bys that this instance has a position, and may send events.
+    /// Shows the standby instances that this instance has a position, and may send events.
     pub(crate) async fn announce_position(&mut self) -> Result<(), MysqlError> {
         let sign = identity_lock_name_sql(WITHOUT_POSITION, "CONNECTION_ID()");
         self.client

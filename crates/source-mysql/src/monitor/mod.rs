@@ -113,7 +113,7 @@ impl MysqlMonitor {
         loop {
             match self.verify_lock_and_poll_server(looks).await {
                 Ok(()) => looks = looks.wrapping_add(1),
-                Err(MysqlError::LockLost { reason }) => return reason.into(),
+                Err(MysqlError::LockLost { reason }) => return reason,
                 // After a failed statement the connection is given up, so its lock is lost too.
                 Err(error) => return error.diagnosis(),
             }

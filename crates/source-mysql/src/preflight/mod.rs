@@ -167,7 +167,7 @@ async fn check_failover_servers(
             let writes = ServerVariables::query(&mut client).await?.accepts_writes();
             Ok::<_, MysqlError>((writes, MysqlServerInfo::query(&mut client).await?))
         };
-        let subject = format!("fail-over server {}", other.host());
+        let subject = format!("failover server {}", other.host());
         findings.push(match asked.await {
             Err(error) => Finding::warning(subject, error.diagnosis()),
             Ok((true, facts)) => Finding::warning(
@@ -314,7 +314,7 @@ fn check_binlog_format(config: &config::MysqlSourceConfig, facts: &MysqlServerIn
     });
     if setting("binlog_row_value_options").contains("PARTIAL_JSON") {
         let text = diagnosis!(
-            "PARTIAL_JSON: an UPDATE that changes a part of a JSON document in an ordinary table (JSON_SET, \
+            "PARTIAL_JSON: an UPDATE that changes a part of a JSON document in a captured table (JSON_SET, \
              JSON_REPLACE, JSON_REMOVE) halts the pipeline"
         )
         .with_remedy(set("binlog_row_value_options", "''"));

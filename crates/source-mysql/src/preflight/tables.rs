@@ -195,7 +195,7 @@ async fn check_id_auto_increment_restart(
             EventIdField::Named(_) | EventIdField::Joined { .. } | EventIdField::None => Finding::warning(
                 subject,
                 diagnosis!("{found}, so different events get the same id unless the application sets it")
-                    .with_remedy(format!("write `columns: {{event_id: null}}` in the outbox processor")),
+                    .with_remedy("write `columns: {event_id: null}` in the outbox processor"),
             ),
         }
     }))

@@ -86,7 +86,7 @@ pub(crate) async fn connect_and_lock(
     let held = PipelineLock::for_pipeline(identity)
         .acquire(client, identity, identity.has_checkpoint(log))
         .await;
-    // A holder that may not share this instance's checkpoint could begin unseen. A take-over must not skip its events.
+    // A holder that may not share this instance's checkpoint could begin unseen. A takeover must not skip its events.
     let may_begin_unseen = match held {
         Err(MysqlError::InUse { .. }) => identity
             .pipeline()

@@ -359,7 +359,7 @@ impl PgoutputAssembler {
         {
             stretch.1 = Some(end);
         }
-        // An ordinary table's copy already shows the result of the changes in its snapshot.
+        // An captured table's copy already shows the result of the changes in its snapshot.
         let copy = mem::take(&mut self.adoptions.copy).filter(|copy| copy.selection == SelectedAs::Table);
         self.emit_held_changes(relation, unit.commit, held, copy.map(|copy| copy.snapshot))
     }

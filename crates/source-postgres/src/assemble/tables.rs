@@ -79,7 +79,7 @@ impl StreamTables {
         );
         self.last_identity = relation.identity;
         let needs_catalog = match selection {
-            // An outbox event has its own key, so only the clean-up needs the table's primary key.
+            // An outbox event has its own key, so only the cleanup needs the table's primary key.
             Some(SelectedAs::Outbox) => {
                 if !is_reread {
                     self.known.outboxes.insert(relation.id, name);

@@ -21,7 +21,7 @@ use tokio_postgres::error::SqlState;
 
 use crate::error::PostgresError;
 
-/// The time limit for the set-up statements after the log-in.
+/// The time limit for the setup statements after the log-in.
 const SETUP_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Settings that fix the text format of values, overriding those of the role or database. tailpost publishes that text.

@@ -380,12 +380,9 @@ impl<'a> PublicationCoverage<'a> {
         let mut unlogged = Vec::new();
         if let Some(found) = self.published.get(&table.name) {
             if let Some(condition) = &found.row_filter {
-                comparison.warnings.push(
-                    self.omitted_data_message(&diagnosis!(
-                        "rows of {name} that do not match the row filter {condition} never arrive"
-                    ))
-                    .into(),
-                );
+                comparison.warnings.push(self.omitted_data_message(&diagnosis!(
+                    "rows of {name} that do not match the row filter {condition} never arrive"
+                )));
                 comparison
                     .warnings
                     .extend(self.updates_as_inserts_warning(table, condition));
@@ -396,13 +393,10 @@ impl<'a> PublicationCoverage<'a> {
                 .filter(|column| found.omits_column(column) && !table.generated.contains(column));
             unlogged.extend(left_out.cloned());
             if !unlogged.is_empty() {
-                comparison.warnings.push(
-                    self.omitted_data_message(&diagnosis!(
-                        "rows of {name} arrive without the columns {}",
-                        unlogged.join(", ")
-                    ))
-                    .into(),
-                );
+                comparison.warnings.push(self.omitted_data_message(&diagnosis!(
+                    "rows of {name} arrive without the columns {}",
+                    unlogged.join(", ")
+                )));
             }
         }
         unlogged.extend_from_slice(&table.generated);
@@ -460,10 +454,9 @@ impl<'a> PublicationCoverage<'a> {
             let statement = self.add_published_operations_statement(found, &left_out);
             comparison.warnings.push(
                 self.omitted_data_message(
-                    &diagnosis!("the operations {operations} of ordinary tables never arrive")
+                    &diagnosis!("the operations {operations} of captured tables never arrive")
                         .with_remedy(format!("{ONCE}, then run {statement}")),
-                )
-                .into(),
+                ),
             );
         }
         if self.selector.needs_outbox_updates() && !found.updates {

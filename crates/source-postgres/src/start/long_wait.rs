@@ -74,14 +74,14 @@ impl StartStep {
             time_limit *= 2;
             let reason = self.explain_wait(&mut idle).await;
             drop(obstacle);
-            obstacle = Some(source_status.report_why_start_waits(reason.into()));
+            obstacle = Some(source_status.report_why_start_waits(reason));
         }
     }
 
     async fn explain_wait(self, idle: &mut IdleConnection<'_>) -> Diagnosis {
         let (cause, sql) = match self {
             Self::Publication => (
-                "the set-up of the publication waits, probably for a lock on a table",
+                "the setup of the publication waits, probably for a lock on a table",
                 LOCK_HOLDERS,
             ),
             Self::Slot => (

@@ -34,7 +34,7 @@ pub(crate) fn no_checkpoint_notice(
             });
             diagnosis!(
                 "the pipeline has no checkpoint, but {place} shows that it has run before: it continues at its slot's \
-                 position, so the last events can arrive again{}",
+                 position, so the last events can be redelivered{}",
                 unknown.unwrap_or_default()
             )
         }

@@ -303,7 +303,7 @@ pub(crate) async fn take_identity_locks(
             log_failure!(
                 debug,
                 error = error,
-                "cannot take the locks by which a stand-by knows this pipeline"
+                "cannot take the locks by which a standby instance knows this pipeline"
             );
             Ok(())
         }

@@ -381,7 +381,7 @@ impl WalStream {
             None | Some(WalsenderState::AtWork) => Ok(()),
             Some(WalsenderState::HeldBack(reason)) => {
                 self.troubled = true;
-                if log.source_status.set_stall_reason(Some(reason.clone().into())) {
+                if log.source_status.set_stall_reason(Some(reason.clone())) {
                     log_failure!(
                         warn,
                         reason = reason,

@@ -35,7 +35,7 @@ pub(crate) struct ReplicationStarter {
     pub(crate) tls: Arc<ClientConfig>,
     pub(crate) server: ClusterFacts,
     pub(crate) encoding: Encoding,
-    /// The locks by which a stand-by knows the pipeline; `None` until a stream is to be started.
+    /// The locks by which a standby instance knows the pipeline; `None` until a stream is to be started.
     pub(crate) identity_locks: Option<Arc<IdentityLocks>>,
 }
 

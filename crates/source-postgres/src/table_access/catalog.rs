@@ -179,7 +179,7 @@ fn describe_table(
             }
         }
     }
-    // The clean-up needs a key also without a replica identity.
+    // The cleanup needs a key also without a replica identity.
     if !table.keyed && selection == SelectedAs::Outbox {
         key.iter().for_each(|at| table.columns[*at].key = true);
         table.keyed = !key.is_empty();

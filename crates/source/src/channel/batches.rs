@@ -28,7 +28,7 @@ pub struct BatchSender {
     share: ReadAheadShare,
     /// `None` unless an outbox processor has a layout.
     unpacker: Option<LayoutUnpacker>,
-    /// `None` unless the pipeline has a clean-up.
+    /// `None` unless the pipeline has a cleanup.
     receipts: Option<RowFingerprinter>,
     /// `None` unless this is a replay that leaves events out here.
     replayed: Option<ReplayFilter>,

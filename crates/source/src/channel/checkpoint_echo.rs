@@ -13,7 +13,7 @@ const STEP_BYTES: u64 = 1 << 20;
 pub(crate) enum CheckpointEchoFilter {
     #[default]
     Off,
-    /// The first batch of a connection always passes, because it may follow a fail-over or an accepted gap.
+    /// The first batch of a connection always passes, because it may follow a failover or an accepted gap.
     AfterFirstBatch,
     On,
 }

@@ -31,7 +31,7 @@ impl OwnershipEvidence<'_> {
     }
 }
 
-/// Another pipeline whose file is in the same folder.
+/// Another pipeline whose file is in the same directory.
 pub struct NeighbourPipeline {
     pub pipeline: Pipeline,
     /// False if a variable is missing, so that the DSN may be made up.

@@ -17,8 +17,8 @@ pub struct StreamRequest<'a> {
     /// The gap that only the last stream has shown. `--accept-gap` or a refill may now pass it.
     pub refused: Option<&'a str>,
     pub accepted: &'a AcceptedGapEnd,
-    /// For a source whose server has no lock. It outlasts the connection, so that no stand-by takes over between a backfill
-    /// and its stream.
+    /// For a source whose server has no lock. It outlasts the connection, so that no standby takes over between a
+    /// backfill and its stream.
     pub lock: &'a mut Option<CheckpointLock>,
 }
 

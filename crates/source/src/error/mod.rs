@@ -16,8 +16,7 @@ use tailpost_core::report::{Diagnosis, Failure};
 pub use crate::error::ownership::OwnershipError;
 
 /// Ends the remedy for a log that may have been restored.
-pub const REUSED_IDS: &str =
-    "a restored counter repeats ids, so first give a sink that drops repeats a new `id_prefix`";
+pub const REUSED_IDS: &str = "a restored counter reuses ids, so first give a sink that deduplicates a new `id_prefix`";
 
 /// The error type of one source.
 pub trait DatabaseError: Error + Failure + Any + Send + Sync {

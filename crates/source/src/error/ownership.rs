@@ -161,10 +161,10 @@ impl OwnershipError {
                 ),
             Self::Renamed { to_continue, .. } => to_continue.clone().with_accept_gap(
                 "if it is a new pipeline, start once with --accept-gap, which begins at `start` and can skip or \
-                 repeat the events after that pipeline's position",
+                 duplicate the events after that pipeline's position",
             ),
             Self::CheckpointGone { to_continue, .. } => to_continue.clone().with_accept_gap(
-                "or start once with --accept-gap, which begins at `start` and can skip or repeat the events since \
+                "or start once with --accept-gap, which begins at `start` and can skip or duplicate the events since \
                  that run",
             ),
             _ => remedies,

@@ -112,7 +112,7 @@ pub enum TableError {
     #[error("`{table}` has delivered rows, but the DSN's user cannot see that table")]
     #[remedy("unless it was dropped, run GRANT SELECT, DELETE ON {table} TO {ACCOUNT}")]
     Unseen { table: String },
-    #[error("cannot use the notes of delivered rows")]
+    #[error("cannot use the delivery records")]
     Notes(#[source] DeliveryError),
     #[error("cannot confirm the schema ids of delivered rows, in subject `{subject}`")]
     SchemaIds {
@@ -138,7 +138,7 @@ pub enum TableError {
     #[error("the server's answer for table `{table}` is not valid: expected {expected}")]
     Answer { table: String, expected: &'static str },
     #[error("cannot write the temporary file with the keys of rows")]
-    #[remedy("free some disk space, or set SQLITE_TMPDIR to a folder that tailpost may write to")]
+    #[remedy("free some disk space, or set SQLITE_TMPDIR to a directory that tailpost may write to")]
     TemporaryFile(#[from] rusqlite::Error),
     #[error("table `{table}` was rewritten or replaced during the backfill, which continues in a new snapshot")]
     Rewritten { table: String },

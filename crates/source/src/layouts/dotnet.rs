@@ -35,7 +35,7 @@ pub(super) fn unpack_masstransit_row(
     for name in TableLayout::MASSTRANSIT_HEADERS {
         headers.extend(guid_column_as_text(row, envelope, name).map(|text| (name.to_owned(), text.into())));
     }
-    // The dead letter of a scheduled message must say when it is due, because the clean-up deletes the row.
+    // The dead letter of a scheduled message must say when it is due, because the cleanup deletes the row.
     headers.extend(
         row.optional_text("EnqueueTime")
             .map(|time| ("EnqueueTime".to_owned(), time.into())),

@@ -221,7 +221,7 @@ impl ApprovedStart {
     fn removed_patterns_warning(&self) -> Option<Diagnosis> {
         self.has_removed_patterns().then(|| {
             diagnosis!(
-                "the pipeline file selects less than before: it leaves out {}, whose events are skipped",
+                "a table or prefix was removed from the pipeline file: it leaves out {}, whose events are skipped",
                 self.left_out
             )
             .with_remedy(format!(

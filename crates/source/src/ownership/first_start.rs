@@ -117,7 +117,8 @@ impl PipelineIdentity {
         runs
     }
 
-    /// Whether the trace has this pipeline's name and lies in its state folder. Such a trace counts like the checkpoint.
+    /// Whether the trace has this pipeline's name and lies in its state directory. Such a trace counts like the
+    /// checkpoint.
     pub fn is_trace_in_own_state_folder(&self, trace: &EarlierRunTrace) -> bool {
         trace.pipeline == self.name && matches!(trace.place, TraceOrigin::File(_))
     }
@@ -207,7 +208,8 @@ impl PipelineIdentity {
         }
     }
 
-    /// The line of `tailpost check` for a pipeline that would skip events if it lost its checkpoint and its state folder.
+    /// The line of `tailpost check` for a pipeline that would skip events if it lost its checkpoint and its state
+    /// directory.
     pub fn checkpoint_loss_risk_warning(&self, has_checkpoint: bool) -> Option<Finding> {
         let traces = &self.role.context()?.traces;
         let has_no_copy = traces.pipeline.checkpoint != CheckpointConfig::File && !traces.has_checkpoint_copy();
@@ -221,11 +223,11 @@ impl PipelineIdentity {
         Some(Finding::warning(
             "start",
             diagnosis!(
-                "the pipeline begins at the end of the log, and the state folder `{}` {why}. If the checkpoint is \
-                 lost and that folder does not last, no halt can be kept: the next start skips events",
+                "the pipeline begins at the end of the log, and the state directory `{}` {why}. If the checkpoint is \
+                 lost and that directory does not last, no halt can be kept: the next start skips events",
                 traces.state_dir.display()
             )
-            .with_remedy("give --state-dir a folder that lasts, or remove `start` after the first start"),
+            .with_remedy("give --state-dir a directory that lasts, or remove `start` after the first start"),
         ))
     }
 }

@@ -60,7 +60,7 @@ pub struct PipelineIdentity {
     /// Whether the log has said that the last checkpoint had other destinations.
     has_told_destination: AtomicBool,
     has_counted_old_rows: AtomicBool,
-    /// `None` without a clean-up, and after the first connection that may read.
+    /// `None` without a cleanup, and after the first connection that may read.
     give_up: Mutex<Option<DeleteUnpublishedTrigger>>,
 }
 

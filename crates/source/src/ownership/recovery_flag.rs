@@ -17,9 +17,9 @@ pub struct GivenFlag {
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct RecoveryFlagHistory {
     pub(super) in_checkpoint: RecoveryFlagUsage,
-    /// The last run with this state folder. It differs from the checkpoint if another machine has run since.
+    /// The last run with this state directory. It differs from the checkpoint if another machine has run since.
     pub(super) here: RecoveryFlagUsage,
-    /// The number of uses after which a start without a flag has followed with this state folder.
+    /// The number of uses after which a start without a flag has followed with this state directory.
     pub(super) removed: u32,
 }
 

@@ -90,7 +90,7 @@ fn add_backfill_and_replay_hints(context: &StartContext, error: SourceError, off
     }
     if offered.offers(RecoveryFlag::AcceptGap) && pipeline.source.selects_outbox_tables() {
         let (rows, option) = match pipeline.cleanup {
-            Some(_) => ("the clean-up keeps them", "--kept"),
+            Some(_) => ("the cleanup keeps them", "--kept"),
             None => ("if the outbox still has them", "--from rows --since TIME"),
         };
         hints.push(format!(

@@ -120,7 +120,7 @@ pub enum ReplayFilter {
     Kept(Arc<dyn KeptRowLookup>),
 }
 
-/// The rows that the clean-up keeps, because nothing shows their delivery.
+/// The rows that the cleanup keeps, because nothing shows their delivery.
 pub trait KeptRowLookup: Debug + Send + Sync {
     fn contains(&self, receipt: &DeliveryReceipt) -> bool;
 }

@@ -15,7 +15,7 @@ pub struct RowReplay {
     /// Empty to let tailpost choose.
     pub order_by: Vec<String>,
     pub past: PublishHistory,
-    /// The clean-up may have deleted the rows before this time, in microseconds since 1970. The command reports that.
+    /// The cleanup may have deleted the rows before this time, in microseconds since 1970. The command reports that.
     pub cleaned_until_us: i64,
     /// Whether the rows are wanted whatever their time, because each may belong to a gap.
     pub takes_every_row: bool,

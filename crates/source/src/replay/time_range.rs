@@ -1,4 +1,4 @@
-//! The range of times that a replay or a clean-up covers.
+//! The range of times that a replay or a cleanup covers.
 
 use jiff::Timestamp;
 

@@ -18,7 +18,7 @@ pub(super) fn read_line(file: &mut File, begin: u64, end: u64) -> io::Result<Vec
 /// Lists the rotated files of the audit log at `path` with their numbers, oldest first.
 ///
 /// # Errors
-/// The folder cannot be read.
+/// The directory cannot be read.
 pub fn list_rotated_files(path: &Path) -> io::Result<Vec<(u64, PathBuf)>> {
     let mut files = Vec::new();
     for entry in fs::read_dir(parent_folder(path))? {

@@ -15,7 +15,7 @@ pub fn check_audit_files(pipeline: &Pipeline, state_dir: &Path) -> Vec<Finding> 
         path: state_dir.join(&audit.path),
         opened_with: vec![path_with_suffix(&state_dir.join(&audit.path), "lock")],
         key: "`path` of spec.audit",
-        // The audit log's folder must also take a lock file and the rotated files.
+        // The audit log's directory must also take a lock file and the rotated files.
         needs: PathRequirement::FilesBeside,
     });
     let dispatches = match &pipeline.dispatches {

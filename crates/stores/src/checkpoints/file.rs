@@ -1,6 +1,6 @@
 //! Stores a checkpoint in the file `<state-dir>/<pipeline>.json`, guarded by the lock file `<pipeline>.lock`.
 //!
-//! A save writes a temporary file, syncs it, renames it over the old one and syncs the folder: a crash at any moment
+//! A save writes a temporary file, syncs it, renames it over the old one and syncs the directory: a crash at any moment
 //! leaves the old checkpoint or the new one, whole.
 
 use std::fs::{self, File, TryLockError};
@@ -20,11 +20,11 @@ use crate::state_files::StateFileKind;
 /// Why the checkpoint file cannot be locked, read, saved or renamed.
 #[derive(Debug, thiserror::Error, Failure)]
 pub enum FileStoreError {
-    #[error("cannot create the state folder `{}`", path.display())]
+    #[error("cannot create the state directory `{}`", path.display())]
     Folder { path: PathBuf, source: io::Error },
     #[error("cannot lock `{}`", path.display())]
     Lock { path: PathBuf, source: io::Error },
-    #[error("pipeline `{pipeline}` already runs with the state folder `{}`", path.display())]
+    #[error("pipeline `{pipeline}` already runs with the state directory `{}`", path.display())]
     #[remedy("stop the other process, or give this process its own --state-dir")]
     Locked { pipeline: String, path: PathBuf },
     #[error("cannot read the checkpoint file `{}`", path.display())]
@@ -56,7 +56,7 @@ pub enum FileStoreError {
         import_command(path, StateFileKind::Checkpoint)
     )]
     Leftover { path: PathBuf },
-    #[error("cannot save checkpoint `{}`, expected a writable folder", path.display())]
+    #[error("cannot save checkpoint `{}`, expected a writable directory", path.display())]
     #[remedy("make room on its disk, or grant write permission")]
     #[retry]
     Save { path: PathBuf, source: io::Error },
@@ -97,7 +97,7 @@ pub struct FileStore {
 }
 
 impl FileStore {
-    /// Creates the state folder if it is missing, and locks the pipeline's checkpoint file.
+    /// Creates the state directory if it is missing, and locks the pipeline's checkpoint file.
     ///
     /// # Errors
     /// [`FileStoreError::Locked`] if another process holds the lock.

@@ -62,11 +62,11 @@ pub trait CheckpointStore: Send + 'static {
     }
 }
 
-/// Checks that the state folder is writable, without creating it. Returns `None` if the pipeline has no checkpoint
+/// Checks that the state directory is writable, without creating it. Returns `None` if the pipeline has no checkpoint
 /// file, audit log or dispatch records.
 pub fn check_checkpoint_store(pipeline: &Pipeline, state_dir: &Path) -> Option<Finding> {
     let place = RequiredWritablePath {
-        what: "state folder",
+        what: "state directory",
         path: state_dir.to_owned(),
         key: "--state-dir",
         needs: PathRequirement::Folder,

@@ -18,8 +18,8 @@ pub enum SharedStoreError {
     Server(#[from] DeliveryError),
     #[error("the checkpoint in {place} cannot be read ({reason})")]
     #[remedy(
-        "save the copy in the state folder with `tailpost position import --replace --from NAME.json.copy`. `tailpost \
-         position set` also replaces it, and skips the events before the position that you name"
+        "save the copy in the state directory with `tailpost position import --replace --from NAME.json.copy`. \
+         `tailpost position set` also replaces it, and skips the events before the position that you name"
     )]
     Unreadable { place: String, reason: DocumentError },
     #[error("the checkpoint in {place} belongs to source `{found}`, expected `{expected}`")]
@@ -36,8 +36,8 @@ pub enum SharedStoreError {
     #[error("{place} holds no checkpoint of pipeline `{pipeline}` any more: it was deleted or lost")]
     #[remedy(
         "restart tailpost with the same --state-dir, which continues at the slot's position (PostgreSQL) or from the \
-         copy in that folder (MySQL, MariaDB; with `exactly_once` it names the command for that). Or save an exported \
-         position with `tailpost position import --from FILE`"
+         copy in that directory (MySQL, MariaDB; with `exactly_once` it names the command for that). Or save an \
+         exported position with `tailpost position import --from FILE`"
     )]
     Vanished { place: String, pipeline: String },
     #[error("this instance is fenced: another instance of the pipeline now saves its checkpoint to {place}")]

@@ -8,7 +8,7 @@ use tailpost_config::{DeadLetterFile, DeadLetterStorage, KafkaConfig, Pipeline, 
 
 #[derive(Debug, Clone)]
 pub enum DeadLetterLocation {
-    /// The path includes the state folder.
+    /// The path includes the state directory.
     File(DeadLetterFile),
     Shared(Arc<SharedStorage>),
     Topic {

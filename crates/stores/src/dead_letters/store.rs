@@ -65,10 +65,10 @@ const COLUMNS: &str = "id, pipeline, source, sink, position, event_id, event_typ
 /// Why the SQLite file of dead letters cannot be used.
 #[derive(Debug, thiserror::Error, Failure)]
 pub enum DeadLetterStoreError {
-    #[error("cannot create the folder `{}` for dead letters", path.display())]
+    #[error("cannot create the directory `{}` for dead letters", path.display())]
     Folder { path: PathBuf, source: std::io::Error },
     #[error("there is no file `{}` with dead letters", path.display())]
-    #[remedy("check that `--state-dir` is the pipeline's state folder")]
+    #[remedy("check that `--state-dir` is the pipeline's state directory")]
     Missing { path: PathBuf },
     #[error("cannot {what} `{}`, which stores the dead letters", path.display())]
     #[retry(is_temporary(source))]
@@ -113,7 +113,7 @@ pub struct DeadLetterStore {
 }
 
 impl DeadLetterStore {
-    /// Opens the dead-letter file, and creates the file and its folder if they are missing. The file's retention
+    /// Opens the dead-letter file, and creates the file and its directory if they are missing. The file's retention
     /// applies to the dead letters of `pipeline`.
     ///
     /// # Errors

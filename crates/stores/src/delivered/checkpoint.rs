@@ -10,7 +10,7 @@ use crate::checkpoints::{CheckpointError, CheckpointStore};
 #[derive(Debug)]
 pub struct StoreWithNotes<S> {
     pub store: S,
-    /// `None` if the pipeline has no clean-up.
+    /// `None` if the pipeline has no cleanup.
     pub notes: Option<Arc<DeliveryNotes>>,
 }
 

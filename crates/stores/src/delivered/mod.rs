@@ -1,4 +1,4 @@
-//! The notes of delivered outbox rows. The clean-up deletes only rows that have a note.
+//! The notes of delivered outbox rows. The cleanup deletes only rows that have a note.
 //!
 //! Notes are kept beside the checkpoint, and are written before it. If that fails or takes long, the delivery goes on,
 //! and the rows stay in their table.
@@ -311,16 +311,15 @@ pub fn check_delivered_row_store(pipeline: &Pipeline) -> BoxFuture<'_, Option<Fi
                 .err()?;
             return Some(Finding::warning(
                 "clean-up",
-                diagnosis!("the notes of delivered rows cannot be listed or removed: {error}"),
+                diagnosis!("the delivery records cannot be listed or removed: {error}"),
             ));
         }
         let error = topic::DeliveryNoteTopic::from_pipeline(pipeline)?
             .check_usable()
             .await
             .err()?;
-        let text = diagnosis!(
-            "the notes of delivered rows go to the state folder, where no other machine finds them: {error}"
-        );
+        let text =
+            diagnosis!("the delivery records go to the state directory, where no other machine finds them: {error}");
         Some(Finding::warning("clean-up", text))
     })
 }

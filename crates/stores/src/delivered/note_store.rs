@@ -18,8 +18,11 @@ const RETRY_DELAY: Duration = Duration::from_secs(10);
 const LIMIT_RECHECK_INTERVAL: Duration = Duration::from_secs(60);
 
 fn no_room() -> Diagnosis {
-    diagnosis!("the notes take half of the room that their server had left, so further notes go to the state folder")
-        .with_remedy("raise the server's limit, or lower `cleanup.after`")
+    diagnosis!(
+        "the delivery records take half of the room that their server had left, so further ones go to the state \
+         directory"
+    )
+    .with_remedy("raise the server's limit, or lower `cleanup.after`")
 }
 
 pub(super) struct DeliveryNoteStore {
@@ -161,7 +164,7 @@ impl DeliveryNoteStore {
             }
         }
         if self.bytes >= self.max_bytes {
-            let text = diagnosis!("the notes have reached `cleanup.max_notes_bytes`")
+            let text = diagnosis!("the delivery records have reached `cleanup.max_notes_bytes`")
                 .with_remedy("raise it, or lower `cleanup.after`");
             self.failure = Some(DeliveryError::refused(text.to_owned()));
             return false;
@@ -235,7 +238,7 @@ impl DeliveryNoteStore {
             DeliveryNote::parse(&text, self.filters).unwrap_or_else(|| {
                 tracing::warn!(
                     note = id.0,
-                    "a note of delivered rows is damaged, so the clean-up keeps those rows"
+                    "a delivery record is damaged, so the cleanup keeps those rows"
                 );
                 DeliveryNote::default()
             })

@@ -1,4 +1,4 @@
-//! The places that can keep notes: beside a shared checkpoint, beside a checkpoint topic, and in the state folder.
+//! The places that can keep notes: beside a shared checkpoint, beside a checkpoint topic, and in the state directory.
 
 use std::path::{Path, PathBuf};
 use std::{fs, io};
@@ -15,7 +15,7 @@ use crate::shared::{DocumentCollection, SharedStoreClient};
 use crate::state_files::StateFileKind;
 
 pub enum NoteStorage {
-    /// A folder with one file for each note.
+    /// A directory with one file for each note.
     Folder(PathBuf),
     Shared(SharedStoreClient),
     Topic(DeliveryNoteTopic),

@@ -112,7 +112,7 @@ impl DeliveryNoteStoreTask {
     fn report_size_and_failure(&mut self) {
         self.status.set_delivered_row_store_bytes(self.note_store.bytes);
         let has_overflown = std::mem::take(&mut self.shared.lock_unwritten_notes().has_overflown);
-        let too_slow = || has_overflown.then(|| "the memory for unwritten notes is full".into());
+        let too_slow = || has_overflown.then(|| "the memory for unwritten delivery records is full".into());
         let Some(error) = self.note_store.failure.take().map(|error| error.text).or_else(too_slow) else {
             return;
         };
@@ -120,7 +120,7 @@ impl DeliveryNoteStoreTask {
             return log_failure!(
                 warn,
                 error = error,
-                "some notes cannot be read, so delivered rows may count as kept rows"
+                "some delivery records cannot be read, so delivered rows may count as kept rows"
             );
         }
         self.status.update_totals(|totals| totals.cleanup_failures += 1);
@@ -136,8 +136,8 @@ impl DeliveryNoteStoreTask {
             log_failure!(
                 warn,
                 error = error,
-                "the notes of delivered rows cannot be kept with the checkpoint, so the clean-up may keep those rows; \
-                 events are not affected"
+                "the delivery records cannot be kept with the checkpoint, so the cleanup may keep those rows; events \
+                 are not affected"
             );
             self.warned = Some((error, Instant::now()));
         }

@@ -72,7 +72,11 @@ struct NoteReports;
 
 impl ClientContext for NoteReports {
     fn error(&self, error: KafkaError, reason: &str) {
-        tracing::debug!(%error, reason, "librdkafka reported an error for the producer of the clean-up's notes");
+        tracing::debug!(
+            %error,
+            reason,
+            "librdkafka reported an error for the producer of the cleanup's delivery records"
+        );
     }
 }
 

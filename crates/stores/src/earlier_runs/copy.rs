@@ -1,4 +1,5 @@
-//! Keeps a copy of the checkpoint in the state folder, so that a lost or moved checkpoint is not taken for a first start.
+//! Keeps a copy of the checkpoint in the state directory, so that a lost or moved checkpoint is not taken for a first
+//! start.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -66,7 +67,7 @@ impl<S> StoreWithLocalCopy<S> {
             log_failure!(
                 warn,
                 diagnosis!("cannot keep a copy of the checkpoint, so a lost checkpoint would look like a first start")
-                .with_remedy("give --state-dir a writable folder that lasts"),
+                .with_remedy("give --state-dir a writable directory that lasts"),
                 file = %self.path.display(),
                 %error
             );

@@ -1,4 +1,4 @@
-//! Finds traces in the state folder.
+//! Finds traces in the state directory.
 
 use std::path::Path;
 use std::{fs, io};
@@ -18,7 +18,7 @@ pub(super) fn find_earlier_runs_in_state_folder(search: &EarlierRunSearch, trace
         Ok(entries) => entries,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return,
         Err(error) => {
-            let line = diagnosis!("the state folder `{}`: {error}", folder.display());
+            let line = diagnosis!("the state directory `{}`: {error}", folder.display());
             return traces.unread.push(line);
         }
     };

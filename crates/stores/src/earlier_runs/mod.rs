@@ -48,7 +48,7 @@ pub struct TracedCheckpoint {
 
 #[derive(Debug, Clone)]
 pub enum TraceOrigin {
-    /// A file in the state folder.
+    /// A file in the state directory.
     File(PathBuf),
     /// A place on a server, in words.
     Server(String),
@@ -111,8 +111,8 @@ pub struct EarlierRunSearch {
 }
 
 impl EarlierRunSearch {
-    /// Finds the traces of all pipelines in the state folder, and in the stores that the pipeline file can reach. Changes
-    /// nothing.
+    /// Finds the traces of all pipelines in the state directory, and in the stores that the pipeline file can reach.
+    /// Changes nothing.
     pub fn find_earlier_runs(&self) -> BoxFuture<'_, FoundTraces> {
         Box::pin(async move {
             let mut traces = servers::find_earlier_runs_in_stores(&self.pipeline, &self.state_dir).await;
@@ -134,7 +134,7 @@ impl EarlierRunSearch {
         })
     }
 
-    /// The recovery flags of the last run with this state folder.
+    /// The recovery flags of the last run with this state directory.
     pub fn recovery_flags_of_last_local_run(&self) -> RecoveryFlagUsage {
         let document = folder::try_read_checkpoint(&self.checkpoint_copy_path());
         let read_by = document
@@ -147,7 +147,7 @@ impl EarlierRunSearch {
         OneLineStateFile::new(&self.state_dir, &self.pipeline.name, kind)
     }
 
-    /// Why the state folder may not outlast this machine or container; `None` if nothing suggests that.
+    /// Why the state directory may not outlast this machine or container; `None` if nothing suggests that.
     pub fn why_state_folder_is_temporary(&self) -> Option<&'static str> {
         temporary_folder::why_folder_is_temporary(&self.state_dir)
     }

@@ -1,5 +1,5 @@
-//! Small facts that a run leaves in the state folder for the next start. A run that halts or waits saves no checkpoint, so
-//! the checkpoint cannot keep them.
+//! Small facts that a run leaves in the state directory for the next start. A run that halts or waits saves no
+//! checkpoint, so the checkpoint cannot keep them.
 
 use std::path::{Path, PathBuf};
 use std::{fs, io};

@@ -12,7 +12,7 @@ pub struct PipelinePresence {
 }
 
 impl PipelinePresence {
-    /// `None` if the state folder cannot be written.
+    /// `None` if the state directory cannot be written.
     pub fn register_as_running(state_dir: &Path, pipeline: &str, file: &Path) -> Option<Self> {
         let note = OneLineStateFile::new(state_dir, pipeline, StateFileKind::PipelineFile);
         note.write_best_effort(&std::path::absolute(file).ok()?.to_string_lossy());
@@ -20,7 +20,7 @@ impl PipelinePresence {
         lock.try_lock_shared().ok().map(|()| Self { _lock: lock })
     }
 
-    /// Whether a process has the pipeline with this state folder. An earlier version locks only a checkpoint file.
+    /// Whether a process has the pipeline with this state directory. An earlier version locks only a checkpoint file.
     pub fn is_registered_as_running(state_dir: &Path, pipeline: &str) -> bool {
         let note = OneLineStateFile::new(state_dir, pipeline, StateFileKind::PipelineFile);
         is_locked(&note.path) || Self::is_checkpoint_file_locked(state_dir, pipeline)

@@ -129,7 +129,7 @@ impl SchemaIdNote {
             log_failure!(
                 warn,
                 diagnosis!("cannot save the schema ids in use, so the next run cannot warn of a changed id")
-                .with_remedy("make the state folder writable"),
+                .with_remedy("make the state directory writable"),
                 %error,
                 file = %self.file.path.display()
             );

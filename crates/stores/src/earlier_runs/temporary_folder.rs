@@ -1,10 +1,10 @@
-//! Guesses from Linux's list of mounts whether a folder outlasts its container or a reboot.
+//! Guesses from Linux's list of mounts whether a directory outlasts its container or a reboot.
 
 use std::path::Path;
 
 use rustix::fs::{Access, access};
 
-/// Why the folder may not last; `None` if nothing suggests that. The folder need not exist yet.
+/// Why the directory may not last; `None` if nothing suggests that. The directory need not exist yet.
 pub(super) fn why_folder_is_temporary(folder: &Path) -> Option<&'static str> {
     let folder = std::path::absolute(folder).ok()?;
     let existing = folder.ancestors().find_map(|path| path.canonicalize().ok())?;

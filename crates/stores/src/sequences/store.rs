@@ -36,7 +36,7 @@ PRAGMA user_version = 1;
 /// Why the file of sequence numbers cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum SequenceStoreError {
-    #[error("cannot create the folder `{}` for sequence numbers", path.display())]
+    #[error("cannot create the directory `{}` for sequence numbers", path.display())]
     Folder { path: PathBuf, source: std::io::Error },
     #[error("cannot use the file `{}` of sequence numbers", path.display())]
     Sqlite { path: PathBuf, source: rusqlite::Error },
@@ -74,7 +74,7 @@ pub(super) struct SequenceStore {
 }
 
 impl SequenceStore {
-    /// Opens the file. The file and its folder are created if they are missing.
+    /// Opens the file. The file and its directory are created if they are missing.
     pub(super) fn open(path: &Path) -> Result<Self, SequenceStoreError> {
         if let Some(folder) = path.parent() {
             std::fs::create_dir_all(folder).map_err(|source| SequenceStoreError::Folder {

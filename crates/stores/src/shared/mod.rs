@@ -34,8 +34,10 @@ fn other_table() -> Diagnosis {
 }
 
 fn no_delete() -> Diagnosis {
-    diagnosis!("the user may not delete from the table, which `tailpost dlq purge` and the clean-up's notes need")
-        .with_remedy("grant the user DELETE on it")
+    diagnosis!(
+        "the user may not delete from the table, which `tailpost dlq purge` and the cleanup's delivery records need"
+    )
+    .with_remedy("grant the user DELETE on it")
 }
 
 /// A set of documents of one pipeline.
@@ -46,7 +48,7 @@ pub(crate) enum DocumentCollection {
     Replayed,
     /// The last replay of each dead letter that it failed to deliver.
     FailedReplays,
-    /// The notes for the clean-up.
+    /// The notes for the cleanup.
     DeliveredRows,
 }
 
@@ -280,7 +282,7 @@ pub fn check_shared_stores(pipeline: &Pipeline) -> BoxFuture<'_, Vec<Finding>> {
                 Ok(risks) => {
                     findings.push(Finding::good(
                         content.name(),
-                        format!("in {}, which accepts the login", state.place),
+                        format!("in {}, which accepts the credentials", state.place),
                     ));
                     // The only risk of a state table is a missing right to delete.
                     for risk in risks {

@@ -266,7 +266,7 @@ fn to_delivery_error(error: &MysqlClientError) -> DeliveryError {
     let message = &source.message;
     match source.code {
         DATABASE_DENIED | 1142 | 1143 => DeliveryError::refused(
-            diagnosis!("{message}, expected the rights for the table")
+            diagnosis!("{message}, expected the privileges for the table")
                 .with_remedy("grant the user CREATE, SELECT, INSERT, UPDATE and DELETE on it"),
         )
         .needing_grant(),

@@ -283,7 +283,7 @@ fn to_delivery_error(error: tokio_postgres::Error) -> DeliveryError {
     let message = error.message();
     match error.code().code() {
         "42501" | "3F000" => {
-            DeliveryError::refused(diagnosis!("{message}, expected the rights for the table").with_remedy(GRANT))
+            DeliveryError::refused(diagnosis!("{message}, expected the privileges for the table").with_remedy(GRANT))
                 .needing_grant()
         }
         "42703" | "42P10" | "42804" | "42883" | "42809" => {

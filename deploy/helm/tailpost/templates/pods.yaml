@@ -80,7 +80,7 @@ spec:
           # Not /readyz: a target's outage would then hold back the update that mends it.
           readinessProbe: {httpGet: {path: /healthz, port: http}, timeoutSeconds: 5}
           {{- end }}
-          # An image of your own may lack the folder and the variable, which the commands of `kubectl exec` need.
+          # An image of your own may lack the directory and the variable, which the commands of `kubectl exec` need.
           workingDir: /var/lib/tailpost
           env:
             - {name: TAILPOST_STATE_DIR, value: /var/lib/tailpost}

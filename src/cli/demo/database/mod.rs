@@ -63,14 +63,14 @@ impl DemoDatabase {
     }
 }
 
-/// A private database server in the demo's folder, reachable only through a Unix socket there. Only the server's user
-/// and root can enter the folder, so no password is needed. Dropping this value stops the server.
+/// A private database server in the demo's directory, reachable only through a Unix socket there. Only the server's
+/// user and root can enter the directory, so no password is needed. Dropping this value stops the server.
 #[derive(Debug)]
 pub(super) struct DemoServer {
     database: DemoDatabase,
     version: String,
     process: ChildProcess,
-    /// For PostgreSQL, the folder that holds the Unix socket. For the others, the socket itself.
+    /// For PostgreSQL, the directory that holds the Unix socket. For the others, the socket itself.
     socket: PathBuf,
 }
 

@@ -49,7 +49,7 @@ pub(super) const CONFIRMED: &str =
     "The server needs no confirmation: its own settings decide how long it keeps the binlog.";
 
 fn server_search_folders() -> Vec<PathBuf> {
-    // Also search the usual server folders, because most of them are not in an ordinary user's `PATH`.
+    // Also search the usual server directories, because most of them are not in an ordinary user's `PATH`.
     let usual = [
         "/usr/sbin",
         "/usr/local/sbin",
@@ -74,7 +74,7 @@ fn server_search_folders() -> Vec<PathBuf> {
         .collect()
 }
 
-/// Looks for the server's executable in `folder`, and in the `sbin` and `libexec` folders next to it.
+/// Looks for the server's executable in `folder`, and in the `sbin` and `libexec` directories next to it.
 fn find_server_in_folder_or_siblings(
     folder: &Path,
     name: &str,
@@ -101,7 +101,7 @@ fn parse_version_output(said: &str) -> Option<&str> {
 }
 
 impl ServerInstallation {
-    /// The server's installation folder, which is passed as `--basedir`.
+    /// The server's installation directory, which is passed as `--basedir`.
     fn base_dir(&self) -> PathBuf {
         self.folder.parent().unwrap_or(&self.folder).to_owned()
     }
@@ -149,8 +149,8 @@ pub(super) async fn start_server(
             let mut install = daemon("mysqld");
             install.args(["--initialize-insecure", "--skip-log-bin"]);
             let mut server = daemon("mysqld");
-            // Turn off the X plugin, which would listen on a TCP port. Disable `secure-file-priv`, whose default folder
-            // may not exist.
+            // Turn off the X plugin, which would listen on a TCP port. Disable `secure-file-priv`, whose default
+            // directory may not exist.
             server.args([
                 "--gtid-mode=ON",
                 "--enforce-gtid-consistency=ON",
@@ -185,7 +185,7 @@ pub(super) async fn start_server(
         "--innodb-buffer-pool-size=16M",
         "--performance-schema=OFF",
     ]);
-    // SIGKILL is safe: the server has no child processes, and its data is deleted with the demo's folder.
+    // SIGKILL is safe: the server has no child processes, and its data is deleted with the demo's directory.
     let process = ChildProcess::start(name, &mut server, log, StopMethod::Kill)?;
     Ok((process, socket))
 }

@@ -61,7 +61,7 @@ fn parse_version_output(said: &str) -> Option<&str> {
     said.split_once("(PostgreSQL)")?.1.split_whitespace().next()
 }
 
-/// Creates a database cluster and starts its server. Returns the process and the folder of its Unix socket.
+/// Creates a database cluster and starts its server. Returns the process and the directory of its Unix socket.
 pub(super) async fn start_server(
     programs: &ServerInstallation,
     folder: &DemoFolder,
@@ -88,8 +88,8 @@ pub(super) async fn start_server(
     let sockets = format!("unix_socket_directories=\"{}\"", folder.path().display());
     for setting in [
         sockets.as_str(),
-        // Do not listen on TCP. `trust` authentication is then safe, because only the folder's owner can reach the Unix
-        // socket.
+        // Do not listen on TCP. `trust` authentication is then safe, because only the directory's owner can reach the
+        // Unix socket.
         "listen_addresses=",
         &format!("port={PORT}"),
         "wal_level=logical",

@@ -14,30 +14,30 @@ pub(in crate::cli::demo) struct RequiredServerPrograms {
     pub(in crate::cli::demo) name: &'static str,
     /// The names of the required executables, for error messages.
     pub(in crate::cli::demo) programs: &'static str,
-    /// The environment variable with which a user can name the folder of the executables.
+    /// The environment variable with which a user can name the directory of the executables.
     pub(in crate::cli::demo) variable: &'static str,
     /// Instructions for installing the database server, for error messages.
     pub(in crate::cli::demo) install: &'static str,
     /// The oldest supported server version, as major and minor number.
     pub(in crate::cli::demo) oldest: (u32, u32),
-    /// Lists the folders to search for the executables if the environment variable is not set, best first.
+    /// Lists the directories to search for the executables if the environment variable is not set, best first.
     pub(super) candidates: fn() -> Vec<PathBuf>,
-    /// Looks for the database server's executables in one folder.
+    /// Looks for the database server's executables in one directory.
     pub(super) at: fn(&Path) -> Option<ServerInstallation>,
 }
 
 /// An installation of a database server that was found on this machine.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct ServerInstallation {
-    /// The folder that contains the server's executable.
+    /// The directory that contains the server's executable.
     pub(super) folder: PathBuf,
     /// The version that the database server reports, such as `17.5`.
     pub(super) version: String,
 }
 
 impl RequiredServerPrograms {
-    /// Finds the server's executables. If the environment variable is set, only its folder is searched. Otherwise the
-    /// first installation that is new enough wins.
+    /// Finds the server's executables. If the environment variable is set, only its directory is searched. Otherwise
+    /// the first installation that is new enough wins.
     pub(super) fn find(&'static self) -> Result<ServerInstallation, DemoError> {
         if let Some(folder) = env::var_os(self.variable).filter(|folder| !folder.is_empty()) {
             let path = PathBuf::from(folder);
@@ -68,12 +68,12 @@ impl RequiredServerPrograms {
     }
 }
 
-/// The folders listed in the `PATH` environment variable.
+/// The directories listed in the `PATH` environment variable.
 pub(super) fn folders_in_path_variable() -> Vec<PathBuf> {
     env::var_os("PATH").iter().flat_map(env::split_paths).collect()
 }
 
-/// Lists the `bin` folders of installations that have a version in their name, newest first. For each `(parent,
+/// Lists the `bin` directories of installations that have a version in their name, newest first. For each `(parent,
 /// prefix)`, it looks for `<parent>/<prefix><version>/bin`.
 pub(super) fn find_versioned_bin_folders(places: &[(&str, &str)]) -> Vec<PathBuf> {
     let mut found: Vec<((u32, u32), PathBuf)> = Vec::new();

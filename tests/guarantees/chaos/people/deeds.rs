@@ -17,9 +17,9 @@ type Deed = fn(&mut Stage<'_>, &mut StdRng);
 /// Each deed with its name and its weight.
 const DEEDS: &[(&str, u32, Deed)] = &[
     ("restart", 2, restart),
-    ("lose the state folder", 3, lose_state),
+    ("lose the state directory", 3, lose_state),
     ("lose the checkpoint", 2, lose_checkpoint),
-    ("back up or restore the state folder", 3, back_up_or_restore_state),
+    ("back up or restore the state directory", 3, back_up_or_restore_state),
     ("add or remove an outbox", 3, edit_selection),
     ("change the slot", 1, change_slot),
     ("rename the pipeline", 2, rename),
@@ -79,7 +79,7 @@ fn back_up_or_restore_state(stage: &mut Stage<'_>, random: &mut StdRng) {
     let state = stage.relay.state_dir();
     fs::create_dir_all(&state).unwrap();
     if let Some(backup) = stage.state_backup.take() {
-        stage.tell("the state folder is restored");
+        stage.tell("the state directory is restored");
         fs::remove_dir_all(&state).unwrap();
         copy_folder(&backup.path().join("state"), &state);
         stage.is_flag_forgotten = true;

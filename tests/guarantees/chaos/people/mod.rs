@@ -4,10 +4,10 @@
 //!
 //! The first rule: each committed event arrives, or lies in a gap that tailpost named beforehand.
 //!
-//! A second play, [`tables`], has a backfill and a clean-up, and people work on the outbox tables. It adds the second rule:
-//! each row that tailpost deleted is in the target, or was skipped by the file's filter. In a third play,
-//! [`split_table`], the filter's rows belong to another pipeline. The fourth, [`refills`], has `refill: true`, a clean-up and a
-//! backfill's condition together.
+//! A second play, [`tables`], has a backfill and a cleanup, and people work on the outbox tables. It adds the second
+//! rule: each row that tailpost deleted is in the target, or was skipped by the file's filter. In a third play,
+//! [`split_table`], the filter's rows belong to another pipeline. The fourth, [`refills`], has `refill: true`, a
+//! cleanup and a backfill's condition together.
 //!
 //! `make test-all` plays two seeds of each. `make chaos RUN=people SEED=n SEEDS=200` plays 200 seeds from `n` on each database.
 

@@ -1,5 +1,5 @@
-//! The play with `refill: true`, a clean-up and a backfill's condition. The server loses its log again and again, while four
-//! writers count the events of each key.
+//! The play with `refill: true`, a cleanup and a backfill's condition. The server loses its log again and again, while
+//! four writers count the events of each key.
 //!
 //! As long as no operator has given `--refill`, no row arrives that the condition leaves out, each key's events first arrive
 //! in their order, and each key ends with its newest event. If `check` has said that a gap heals, it does.
@@ -135,7 +135,7 @@ impl RefillStage {
             bed,
             has_used_flag: false,
             story: vec![format!(
-                "{:?}, seed {seed}, the table of {framework}, clean-up after {after}",
+                "{:?}, seed {seed}, the table of {framework}, cleanup after {after}",
                 servers.db
             )],
         }

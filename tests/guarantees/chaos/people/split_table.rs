@@ -1,5 +1,5 @@
-//! The play with two pipelines on one table. Each has a clean-up, and a filter for its half of the rows. They are killed,
-//! and lose parts of the log. Each row has its number as its payload.
+//! The play with two pipelines on one table. Each has a cleanup, and a filter for its half of the rows. They are
+//! killed, and lose parts of the log. Each row has its number as its payload.
 
 use std::collections::BTreeSet;
 
@@ -26,7 +26,7 @@ pub(super) fn play(servers: &Servers, seed: u64) {
         write(&bed, &mut written, random.random_range(2..50));
         victim.end_anyhow(random.random());
         write(&bed, &mut written, random.random_range(2..50));
-        // The other pipeline goes on, and has time for a round of its clean-up.
+        // The other pipeline goes on, and has time for a round of its cleanup.
         let last = written;
         eventually(DEADLINE, "the other pipeline deletes its last row", || {
             let rows = assert_deleted_rows_are_in_target(&bed, &mut target, written);

@@ -81,7 +81,7 @@ pub(super) struct Stage<'a> {
     pub(super) earlier_files: Vec<PipelineFile>,
     /// A flag that somebody has left on the command line.
     pub(super) left_flag: Option<String>,
-    /// Whether the state folder was lost or replaced since that flag was given.
+    /// Whether the state directory was lost or replaced since that flag was given.
     pub(super) is_flag_forgotten: bool,
     pub(super) payments: Payments,
     pub(super) state_backup: Option<TempDir>,

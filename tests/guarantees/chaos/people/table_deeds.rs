@@ -1,4 +1,4 @@
-//! The things that people do to outbox tables, and to a pipeline with a clean-up.
+//! The things that people do to outbox tables, and to a pipeline with a cleanup.
 
 use rand::Rng;
 use rand::rngs::StdRng;

@@ -1,4 +1,4 @@
-//! The play with a backfill and a clean-up. Each row has its number as its payload, and only tailpost deletes
+//! The play with a backfill and a cleanup. Each row has its number as its payload, and only tailpost deletes
 //! undelivered rows.
 
 use std::collections::BTreeSet;
@@ -29,7 +29,7 @@ pub(super) struct TableStage {
     pub(super) last: u64,
     /// The rows that must arrive without a replay.
     pub(super) owed: BTreeSet<u64>,
-    /// The number of rows that the clean-up kept and the target lacked.
+    /// The number of rows that the cleanup kept and the target lacked.
     rescued: usize,
     pub(super) story: Vec<String>,
 }

@@ -51,7 +51,7 @@ pub struct GtidEvent {
 
 impl GtidEvent {
     /// The commit time in Unix microseconds. It prefers the originating server's time, which stays the same after a
-    /// fail-over. Servers before MySQL 8.0 log no commit time, so the header's timestamp is used for them.
+    /// failover. Servers before MySQL 8.0 log no commit time, so the header's timestamp is used for them.
     pub fn commit_time_us(&self, header: &super::EventHeader) -> i64 {
         let original = self.original_commit_time_us.filter(|time| *time > 0);
         original.or(self.commit_time_us).unwrap_or_else(|| header.time_us())

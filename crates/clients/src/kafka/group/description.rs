@@ -55,7 +55,7 @@ pub(super) fn fetch_group_description(admin: &KafkaAdmin, place: &GroupCluster) 
     // A failed request for metadata also makes the client learn its brokers again.
     let list = list.map_err(|error| match admin.fetch_metadata(None) {
         Ok(_) => diagnosis!("a broker does not list its groups ({error})").with_remedy("check the brokers"),
-        Err(_) => server_timeout_message(admin.brokers()).into(),
+        Err(_) => server_timeout_message(admin.brokers()),
     })?;
     let Some(group) = list.groups().first() else {
         return Ok(GroupDescription::default());

@@ -199,7 +199,7 @@ impl GroupFileComparer {
             log_failure!(
                 warn,
                 error = error,
-                "the group cannot compare this machine's files, so a file that selects less may run"
+                "the group cannot compare this machine's files, so a file that lacks a table may run"
             );
             self.logged_refusal = Some(error);
         }
@@ -250,8 +250,8 @@ impl GroupFileComparer {
                 log_failure!(
                     warn,
                     diagnosis!(
-                        "the pipeline file has too many patterns for the group to compare, so a file that selects \
-                         less may run"
+                        "the pipeline file has too many patterns for the group to compare, so a file that lacks a \
+                         table may run"
                     )
                     .with_remedy("join names with `*`"),
                     name

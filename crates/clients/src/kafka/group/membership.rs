@@ -84,7 +84,7 @@ async fn maintain_membership(
         certificates = CertificateFileStamps::from_kafka_config(&place.kafka);
         match MemberTasks::start(place.clone(), channels.clone()) {
             Ok(new) => {
-                tracing::info!("joining the group again, with the changed login or certificate");
+                tracing::info!("joining the group again, with the changed credentials or certificate");
                 let _ = timeout(LEAVE_TIMEOUT, std::mem::replace(&mut tasks, new).leave_group()).await;
             }
             Err(error) => tracing::warn!(error, "cannot create the Kafka client for the group"),

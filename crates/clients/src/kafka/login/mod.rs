@@ -197,7 +197,7 @@ impl TokenRenewerState {
             Err(error) => {
                 let text = diagnosis!("cannot get a token for Kafka: {}", error.text);
                 if self.failure.as_ref().is_none_or(|known| known.text != text) {
-                    log_failure!(warn, error = text, "the login to Kafka has no new token");
+                    log_failure!(warn, error = text, "the authentication to Kafka has no new token");
                 }
                 self.failure = Some(DeliveryError { text, ..error });
             }

@@ -218,7 +218,7 @@ impl MysqlClient {
                         self.send_payload(data).await?;
                     }
                 }
-                _ => return Err(malformed_packet_error("a response to the login request")),
+                _ => return Err(malformed_packet_error("a response to the authentication request")),
             }
         }
     }

@@ -159,7 +159,7 @@ fn conflicting_or_incomplete_ssl_options_are_refused() {
         (format!("ssl-key={path}"), "`ssl-key` without `ssl-cert`"),
         (
             "ssl-ca=/nowhere/ca.pem".to_owned(),
-            "the file of `ssl-ca` cannot be read: no such file or folder",
+            "the file of `ssl-ca` cannot be read: no such file or directory",
         ),
         ("ssl-ca=/tmp".to_owned(), "the file of `ssl-ca` cannot be read"),
         ("ssl-ca=".to_owned(), "option `ssl-ca`: expected a value"),

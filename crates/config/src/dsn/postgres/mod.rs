@@ -430,7 +430,7 @@ impl PostgresDsnBuilder {
         }
         if !given("host") && !given("hostaddr") {
             self.errors.push(DsnError::NoHost {
-                socket: "the folder of a unix socket",
+                socket: "the directory of a unix socket",
             });
         }
         let hosts = self.hosts.max(self.addresses);

@@ -118,7 +118,7 @@ fn sslmode_and_certificate_files_are_parsed_and_validated() {
     assert!(message(&format!("host=h sslkey={path}")).contains("`sslkey` without `sslcert`"));
     assert_eq!(
         message("host=h sslrootcert=/no/such/file"),
-        "the file of `sslrootcert` cannot be read: no such file or folder (`/no/such/file`)"
+        "the file of `sslrootcert` cannot be read: no such file or directory (`/no/such/file`)"
     );
     assert!(message("host=h sslrootcert=/tmp").contains("cannot be read"));
     assert!(message("host=h sslmode=allow").ends_with("did you mean `prefer`?"));

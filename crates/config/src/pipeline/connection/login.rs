@@ -294,7 +294,7 @@ pub(in crate::pipeline) fn define_kafka_login_key() -> ConfigKey<Option<Box<Kafk
         unsupported: &[],
         guess: |_| None,
     };
-    let meaning = "The [login](../connect/kafka.md).";
+    let meaning = "The [authentication](../connect/kafka.md).";
     types
         .into_mapping_parser()
         .map(Box::new)

@@ -27,7 +27,7 @@ pub struct FilterConfig {
     pub id: String,
     /// The tables that the filter applies to; empty means all tables. Changes of other tables pass unfiltered.
     pub tables: Vec<OutboxPattern>,
-    /// Whether the filter applies to outbox events as well as to changes of ordinary tables.
+    /// Whether the filter applies to outbox events as well as to changes of captured tables.
     pub outboxes: bool,
     pub kept_tables: KeptTables,
     /// The operations to keep, such as inserts. `None` keeps all.

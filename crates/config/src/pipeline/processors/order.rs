@@ -48,8 +48,8 @@ pub(crate) fn check_processor_order(
         let kind = inspector.kind;
         if taken.len() == wanted.len() {
             let message = format!(
-                "{taken_first}: put processors of type `{kind}` before those of type `outbox`, or name only \
-                 ordinary tables in `tables`"
+                "{taken_first}: put processors of type `{kind}` before those of type `outbox`, or name only captured \
+                 tables in `tables`"
             );
             reader.refuse_value(&inspector.at, message);
         } else {

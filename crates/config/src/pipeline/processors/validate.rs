@@ -24,7 +24,7 @@ use crate::syntax::template::Template;
 pub struct ValidateConfig {
     /// The processor's name in metrics. The default is `validate`.
     pub id: String,
-    /// The outboxes and ordinary tables whose events are validated; empty means all. Other events pass unchecked.
+    /// The outboxes and captured tables whose events are validated; empty means all. Other events pass unchecked.
     pub tables: Vec<OutboxPattern>,
     /// The JSON Schemas that payloads must match. `None` disables schema validation.
     pub schemas: Option<SchemasConfig>,
@@ -53,7 +53,7 @@ pub struct SchemasConfig {
 /// Where payload schemas are stored.
 #[derive(Debug, Clone)]
 pub enum SchemaStorage {
-    /// The schemas are in a folder, and all of them are already loaded.
+    /// The schemas are in a directory, and all of them are already loaded.
     Folder(PayloadSchemas),
     /// The schemas are in a registry, and each is fetched when it is needed.
     Registry(RegistrySubjects),
@@ -104,7 +104,7 @@ keys! {
         version: Option<Vec<String>> = field_path_parser().optional(),
         /// The version for events that name none.
         default_version: Option<String> =
-            non_empty_text().optional().with_documented_default(format!("`{FOLDER_VERSION}` for a folder, `latest` for a registry")),
+            non_empty_text().optional().with_documented_default(format!("`{FOLDER_VERSION}` for a directory, `latest` for a registry")),
         /// The field with the payload.
         payload: Vec<String> = field_path_parser().with_default("payload"),
         /// Whether an event without a schema is `invalid` or passes.
@@ -124,7 +124,7 @@ keys! {
 
 keys! {
     struct SchemaStorageKeys {
-        /// A folder with the files `<event type>/<version>.json`, relative to the pipeline file.
+        /// A directory with the files `<event type>/<version>.json`, relative to the pipeline file.
         folder: Option<PayloadSchemas> = non_empty_text().and_then(load_schema_folder).optional(),
         /// A schema registry, instead of `folder`.
         registry: Option<RegistrySubjects> = mapping(OwnRegistryKeys::section().map_to_settings()).optional(),
@@ -190,7 +190,7 @@ keys! {
     }
 }
 
-/// The default schema version for schemas in a folder.
+/// The default schema version for schemas in a directory.
 const FOLDER_VERSION: &str = "1.0.0";
 const ITEMS: &str = "at least one item";
 
@@ -295,7 +295,7 @@ fn choose_schema_storage(
     }
 }
 
-/// Loads and compiles the schemas in a folder. Each invalid file is reported as a violation.
+/// Loads and compiles the schemas in a directory. Each invalid file is reported as a violation.
 fn load_schema_folder(
     reader: &mut ConfigReader<'_>,
     field: &ConfigField<'_>,
@@ -308,7 +308,7 @@ fn load_schema_folder(
         for fault in faults {
             reported = Some(reader.refuse_value(field, fault.to_string()));
         }
-        reported.unwrap_or_else(|| reader.refuse_value(field, "the folder contains no schemas"))
+        reported.unwrap_or_else(|| reader.refuse_value(field, "the directory contains no schemas"))
     })
 }
 

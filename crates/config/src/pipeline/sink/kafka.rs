@@ -148,7 +148,7 @@ pub enum KafkaProducer {
 /// The action to take when Kafka fences this instance again right after it restarted from being fenced.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum OnFenced {
-    /// Wait as a stand-by, and try again at long intervals.
+    /// Wait as a standby instance, and try again at long intervals.
     StandBy,
     /// Stop the pipeline with an error.
     Stop,

@@ -44,7 +44,7 @@ use crate::syntax::template::Template;
 /// Where one sink takes its records' values from.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub enum SinkPayloadSource {
-    /// The payload that the outbox processor names, or the whole change of an ordinary table.
+    /// The payload that the outbox processor names, or the whole change of a captured table.
     #[default]
     Usual,
     /// This field takes the place of the payload.

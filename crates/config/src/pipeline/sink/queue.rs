@@ -199,7 +199,7 @@ pub(super) fn define_dedup_id_prefix_key() -> ConfigKey<String> {
     validated_text(describe_text_format("text", "^[!-~]{0,32}$"), EXPECTED, is_prefix)
         .or_empty()
         .with_description(
-            "A prefix for the id by which the target [drops repeats](../connect/queues.md#repeats). Set it if another \
+            "A prefix for the id by which the target [deduplicates](../connect/queues.md#repeats). Set it if another \
              sink or pipeline sends the same ids to the same place.",
         )
 }

@@ -185,11 +185,11 @@ fn check_exactly_once_is_possible(reader: &mut ConfigReader<'_>, whole: &ConfigF
              \"{orders}:\""
         }
         RedisTopology::Cluster if whole.child("wait_for_replicas").is_none() => {
-            "a fail-over loses the records that no replica has yet: set `wait_for_replicas` to the number of replicas \
+            "a failover loses the records that no replica has yet: set `wait_for_replicas` to the number of replicas \
              of a primary, or to 0 if the cluster has none"
         }
         RedisTopology::Sentinel(_) if wait.replicas == 0 => {
-            "a fail-over loses the records that no replica has yet: set `wait_for_replicas` to the number of replicas"
+            "a failover loses the records that no replica has yet: set `wait_for_replicas` to the number of replicas"
         }
         _ => return,
     };

@@ -71,7 +71,7 @@ impl SourceConfig {
         match self {
             Self::Postgres(postgres) if !postgres.outbox.prefixes.is_empty() => Some("messages"),
             _ if self.selects_non_outbox_tables() || !self.selects_outbox_tables() => {
-                Some("the changes of ordinary tables")
+                Some("the changes of captured tables")
             }
             _ => None,
         }
@@ -236,7 +236,7 @@ impl SourceConfig {
             (false, true) => Some(
                 diagnosis!(
                     "the source selects no outbox, so the processor of type `outbox` gets no event, and rows are \
-                     published as changes of ordinary tables"
+                     published as changes of captured tables"
                 )
                 .with_remedy("move the outbox from `tables` to `outbox: {tables: [...]}`, or remove the processor"),
             ),

@@ -135,7 +135,7 @@ fn define_tables_key() -> ConfigKey<Vec<NamePattern>> {
     });
     tables
         .or_empty()
-        .with_description("Ordinary tables, whose changes go to the sink's `topic` in its [envelope](envelopes.md).")
+        .with_description("Captured tables, whose changes go to the sink's `topic` in its [envelope](envelopes.md).")
 }
 
 fn define_max_message_bytes_key() -> ConfigKey<u64> {

@@ -84,7 +84,7 @@ pub(super) fn mongodb_section() -> Section<SourceConfig> {
     let ordinary = Section::new(Vec::new(), |reader, mapping| match mapping.take("tables") {
         None => Ok(()),
         Some(field) => {
-            let what = "reading the changes of ordinary collections of MongoDB".to_owned();
+            let what = "reading the changes of captured collections of MongoDB".to_owned();
             let remedy = Some("name an outbox in `outbox: {tables: [...]}`, or remove this key".to_owned());
             Err(reader.report_at_key(&field, FileProblem::NotSupported { what, remedy }))
         }

@@ -27,7 +27,7 @@ keys! {
         dsn: MysqlDsn = dsn_section(),
         // Tables whose INSERTs are outbox messages.
         outbox: Vec<NamePattern> = outbox_tables_parser().or_empty_mapping(),
-        // Ordinary tables whose changes are published.
+        // Captured tables whose changes are published.
         tables: Vec<NamePattern> = super::define_tables_key(),
         start: MysqlStart = super::start_position_section(start_position_parser),
         // Size limit for a row. Larger rows are discarded while they are received, and reported as `rejected`.
@@ -214,7 +214,7 @@ fn build_start_position(
 
 const BINLOG_FILE: &str = "a binlog file name such as binlog.000123";
 
-/// Whether a name has the server's format: a base name without a folder, a dot, and 6 to 10 digits.
+/// Whether a name has the server's format: a base name without a directory, a dot, and 6 to 10 digits.
 fn is_binlog_file_name(name: &str) -> bool {
     name.len() <= 255
         && name.rsplit_once('.').is_some_and(|(base, number)| {

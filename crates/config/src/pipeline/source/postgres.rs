@@ -25,7 +25,7 @@ keys! {
         id: String = super::define_source_id_key(),
         dsn: PostgresDsn = dsn_section(),
         outbox: OutboxSelection = mapping(OutboxSelectionKeys::section().map_to_settings()).or_empty_mapping(),
-        // Ordinary tables whose changes are published.
+        // Captured tables whose changes are published.
         tables: Vec<NamePattern> = super::define_tables_key(),
         start: PostgresStart = super::start_position_section(start_position_parser),
         // Size limit for a message or row. Larger ones are discarded while they are received, and reported as
@@ -37,7 +37,7 @@ keys! {
         publication: String = define_slot_or_publication_key(publication_name_parser()),
         /// With `false`, the slot and the publication must exist.
         create: bool = boolean().with_default(true),
-        /// Creates a slot that can survive a [fail-over](../operate/failover.md#postgresql), from PostgreSQL 17 on.
+        /// Creates a slot that can survive a [failover](../operate/failover.md#postgresql), from PostgreSQL 17 on.
         failover: bool = boolean().with_default(true),
         slot_kind: SlotKind = constant_section(SlotKind::Lasting),
         // How far a second slot stays behind for replays; `None` if there is no such slot.

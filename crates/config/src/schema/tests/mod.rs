@@ -43,7 +43,7 @@ fn at_root(path: &str) -> PathBuf {
     PathBuf::from(env!("REPOSITORY_ROOT")).join(path)
 }
 
-/// The names and texts of YAML files in a folder of this repository.
+/// The names and texts of YAML files in a directory of this repository.
 fn yaml_files(folder: &str) -> Vec<(String, String)> {
     let mut files: Vec<(String, String)> = std::fs::read_dir(at_root(folder))
         .unwrap()

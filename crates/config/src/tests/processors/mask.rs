@@ -5,7 +5,7 @@ use secrecy::ExposeSecret;
 use crate::pipeline::{MaskAction, MaskConfig, MaskValue, OnMismatch};
 use crate::tests::*;
 
-/// A file whose only processor has these keys, before outboxes and an ordinary table.
+/// A file whose only processor has these keys, before outboxes and a captured table.
 fn file(keys: &str) -> String {
     format!(
         "apiVersion: tailpost/v1\nkind: Pipeline\nmetadata: {{name: a}}\nspec:\n  source: {{type: postgres, config: {{id: s, dsn: \
@@ -243,8 +243,9 @@ fn a_processor_shadowed_by_an_earlier_outbox_processor_is_refused() {
             let text = in_order(&[("outbox", outbox), (kind, tables)]);
             let line = violation(&text);
             let expected = format!(
-                "spec.processors[1]: processors[0] takes the events of `{taken}` before this processor can see them: put processors of type \
-                 `{kind}` before those of type `outbox`, or name only ordinary tables in `tables`"
+                "spec.processors[1]: processors[0] takes the events of `{taken}` before this processor can see them: \
+                 put processors of type `{kind}` before those of type `outbox`, or name only captured tables in \
+                 `tables`"
             );
             assert!(line.contains(&expected), "{text}{line}");
         }

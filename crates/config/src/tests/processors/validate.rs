@@ -43,7 +43,7 @@ fn every_key_of_a_validate_processor_is_read() {
     assert_eq!((&found.event_type, &found.payload), (&path("meta.kind"), &path("doc")));
     let schemas = found.schemas.as_ref().unwrap();
     let SchemaStorage::Folder(known) = &schemas.place else {
-        panic!("a folder")
+        panic!("a directory")
     };
     assert!(known.find("order.created", "1.0.0").is_some());
     assert_eq!(

@@ -101,7 +101,8 @@ impl RegistryConnectionConversion<'_> {
     ) -> bool {
         let Some(mut given) = self.settings.take_first_present(&URLS) else {
             let step = format!(
-                "the configuration names no registry: set SCHEMA_REGISTRY_URL in the environment, and add its login as {PATH}.auth"
+                "the configuration names no registry: set SCHEMA_REGISTRY_URL in the environment, and add its \
+                 credentials as {PATH}.auth"
             );
             self.conversion.report_required_manual_step(converter_option, step);
             registry.set("url", YamlNode::text("${SCHEMA_REGISTRY_URL}"), "");
@@ -194,7 +195,7 @@ impl RegistryConnectionConversion<'_> {
                 }
                 _ => self.conversion.report_unsupported(
                     &given.option,
-                    format!("tailpost cannot take a login from this source: write it into {PATH}.auth"),
+                    format!("tailpost cannot take credentials from this source: write it into {PATH}.auth"),
                 ),
             }
         }

@@ -114,7 +114,7 @@ pub(in crate::debezium) fn convert_tracing_transform(
     column
 }
 
-/// Converts `skipped.operations` into a filter processor for ordinary tables. Returns `None` if no filter is needed or
+/// Converts `skipped.operations` into a filter processor for captured tables. Returns `None` if no filter is needed or
 /// possible.
 pub(in crate::debezium) fn convert_skipped_operations(
     conversion: &mut ConversionState,

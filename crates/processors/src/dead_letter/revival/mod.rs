@@ -124,8 +124,8 @@ fn rebuild_event(
     Ok((event, context.masked))
 }
 
-/// The context of a dead letter of an earlier version. Only its error text tells an outbox from an ordinary table, and a mask's
-/// failure from another; these texts are stored, so they no longer change.
+/// The context of a dead letter of an earlier version. Only its error text tells an outbox from a captured table, and a
+/// mask's failure from another; these texts are stored, so they no longer change.
 fn guess_context_for_old_format(stored: &StoredEvent<'_>, source: &SourceConfig) -> Result<EventContext, RestoreError> {
     if !old_wording::is_outbox_event(stored.error) {
         return Err(RestoreError::OldChange);

@@ -87,7 +87,7 @@ impl ChangeWriter {
         }
     }
 
-    /// Appends a change of an ordinary table as a JSON object.
+    /// Appends a change of a captured table as a JSON object.
     pub(super) fn write_row_change(
         &mut self,
         out: &mut Vec<u8>,

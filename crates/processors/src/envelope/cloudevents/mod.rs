@@ -40,7 +40,7 @@ const BYTES: &str = "application/octet-stream";
 #[derive(Debug, Clone)]
 pub(crate) struct CloudEventWriter {
     mode: CloudEventsMode,
-    /// Writes the data and the key for changes of ordinary tables.
+    /// Writes the data and the key for changes of captured tables.
     changes: ChangeWriter,
     names: AttributeHeaders,
     content_types: ContentTypes,
@@ -336,7 +336,7 @@ impl CloudEventWriter {
         &mut self.changes
     }
 
-    /// Appends the record's value for a change of an ordinary table, and adds the CloudEvents headers.
+    /// Appends the record's value for a change of a captured table, and adds the CloudEvents headers.
     pub(super) fn write_row_change(
         &mut self,
         out: &mut Vec<u8>,

@@ -117,7 +117,7 @@ fn an_outbox_event_never_falls_back_to_the_sink_topic_for_table_changes() {
         }
         assert_eq!(&*published(process("constant")).topic, "constant");
         assert!(published(process("${source.table}.${s}")).topic.ends_with(".own"));
-        // Changes of ordinary tables still go to that topic.
+        // Changes of captured tables still go to that topic.
         let topic = sink(Some("cdc.${source.table}"), None);
         let change = row(
             SelectedAs::Table,

@@ -67,7 +67,8 @@ fn repeated_skipped_and_backward_numbers_follow_their_policy_and_are_counted() {
     }
     assert_eq!(
         refusal(&mut validate, &event(6)).unwrap(),
-        "the sequence number `no` is 6, which is a repeat: expected 7, the next number for this aggregate (`sequence.on_repeat`)"
+        "the sequence number `no` is 6, which is a duplicate: expected 7, the next number for this aggregate \
+         (`sequence.on_repeat`)"
     );
     assert_eq!(
         refusal(&mut validate, &event(2)).unwrap(),

@@ -31,7 +31,7 @@ pub(super) struct Gates {
     audit: Option<AuditGate>,
     /// `None` if no processor keeps sequence numbers.
     sequences: Option<Arc<PipelineSequenceNumbers>>,
-    /// `None` if the pipeline has no clean-up, or the clean-up does not wait for this sink.
+    /// `None` if the pipeline has no cleanup, or the cleanup does not wait for this sink.
     receipts: Option<ReceiptGate>,
 }
 
@@ -77,8 +77,8 @@ impl Gates {
         }
     }
 
-    /// Keeps the row of a dead letter from the clean-up, and names the row in the dead letter. `replaced` is the record in
-    /// flight that the dead letter replaces; `None` for the current event.
+    /// Keeps the row of a dead letter from the cleanup, and names the row in the dead letter. `replaced` is the record
+    /// in flight that the dead letter replaces; `None` for the current event.
     pub(super) fn keep_row_of_dead_letter(&mut self, dead_letter: &mut DeadLetter, replaced: Option<Seq>) {
         if let Some(row) = self
             .receipts

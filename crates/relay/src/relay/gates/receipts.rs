@@ -1,4 +1,4 @@
-//! Signs the receipt of each outbox row whose record the target has acknowledged, so that the clean-up may delete the
+//! Signs the receipt of each outbox row whose record the target has acknowledged, so that the cleanup may delete the
 //! row. Any other row stays, because its table may have the only copy.
 
 use std::collections::VecDeque;

@@ -98,8 +98,9 @@ impl<P: PartsFactory> OptionalSink<P> {
         match &error {
             Some(error) => {
                 let remedy = format!(
-                    "if the pipeline goes on, this sink misses its events, and `give-up` cannot save them: mend the cause, \
-                     reload, and then run `tailpost replay PIPELINE --sink {} --since TIME` before a clean-up deletes the rows",
+                    "if the pipeline goes on, this sink misses its events, and `give-up` cannot save them: fix the \
+                     cause, reload, and then run `tailpost replay PIPELINE --sink {} --since TIME` before a cleanup \
+                     deletes the rows",
                     status.sink
                 );
                 let reason = error.diagnosis().with_remedy(remedy);

@@ -408,7 +408,7 @@ fn simulate(seed: u64, is_transactional: bool) {
         assert_eq!(
             log,
             Vec::from_iter((number..RECORDS).step_by(PARTITIONS)),
-            "a record is doubled, or has overtaken another"
+            "a record is duplicated, or has overtaken another"
         );
     }
 }

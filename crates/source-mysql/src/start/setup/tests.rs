@@ -191,7 +191,7 @@ fn a_saved_gtid_set_resumes_on_any_server_that_has_it_and_all_later_transactions
     );
     let plan = go(Some(&position), &server, RecoveryOverride::Nothing).unwrap();
     assert_eq!((plan.position, plan.gap), (position.clone(), None));
-    // After a fail-over it is another server's log.
+    // After a failover it is another server's log.
     let mut other = server.clone();
     other.identity.uuid = Some(B.into());
     let plan = go(Some(&position), &other, RecoveryOverride::Nothing).unwrap();

@@ -287,7 +287,7 @@ impl OpenFile {
     }
 }
 
-/// Locks the audit log against other processes, and creates its folder if that is missing.
+/// Locks the audit log against other processes, and creates its directory if that is missing.
 fn lock_audit_log(path: &Path) -> Result<File, AuditLogError> {
     let failed = |source| AuditLogError::Open {
         path: path.to_owned(),

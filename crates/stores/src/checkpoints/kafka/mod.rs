@@ -73,14 +73,14 @@ pub enum KafkaStoreError {
     )]
     #[remedy(
         "restart tailpost with the same --state-dir, which continues at the slot's position (PostgreSQL) or from the \
-         copy in that folder (MySQL, MariaDB). Or save an exported position with `tailpost position import --from \
+         copy in that directory (MySQL, MariaDB). Or save an exported position with `tailpost position import --from \
          FILE`"
     )]
     Vanished { topic: String, pipeline: String },
     #[error("checkpoint `{key}` in topic `{topic}` is damaged ({reason})")]
     #[remedy(
-        "save the copy in the state folder with `tailpost position import --replace --from NAME.json.copy`. `tailpost \
-         position set` also replaces it, and skips the events before the position that you name"
+        "save the copy in the state directory with `tailpost position import --replace --from NAME.json.copy`. \
+         `tailpost position set` also replaces it, and skips the events before the position that you name"
     )]
     Damaged { topic: String, key: String, reason: String },
     #[error(
@@ -279,7 +279,7 @@ impl StoreProducer {
     fn claim_checkpoint(&self, kafka: &config::KafkaConfig, topic: &CheckpointTopic) -> Result<(), KafkaStoreError> {
         let admin = create_admin_client(kafka)?;
         ensure_checkpoint_topic(&admin, topic).map_err(DeliveryError::from)?;
-        // Closing the client takes a tenth of a second, which would delay each take-over.
+        // Closing the client takes a tenth of a second, which would delay each takeover.
         tokio::task::spawn_blocking(move || drop(admin));
         let mut writer = self.writer.lock().unwrap_or_else(PoisonError::into_inner);
         // Drop the producer of the previous session first.

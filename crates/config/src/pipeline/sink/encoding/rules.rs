@@ -41,7 +41,7 @@ pub(in crate::pipeline) fn check_and_prune_encodings(
         if source.selects_non_outbox_tables() {
             reader.add_warning(
                 at,
-                "only outbox events are encoded: the changes of ordinary tables stay JSON",
+                "only outbox events are encoded: the changes of captured tables stay JSON",
             );
         }
         if written.follows_deltaforge && outboxes.iter().any(|outbox| outbox.raw_payload) {
