@@ -35,6 +35,8 @@ fn another_crate_names_each_public_function_and_constant() {
     let crates: HashSet<&str> = files
         .iter()
         .filter_map(|file| file.path.strip_suffix("/src/lib.rs"))
+        // Rust demands that the function of a macro is public.
+        .filter(|folder| *folder != "crates/macros")
         .collect();
     assert!(!crates.is_empty());
     let unused: Vec<_> = crates

@@ -164,7 +164,7 @@ fn a_renamed_pipeline_still_halts_at_a_row_in_a_renamed_outbox() {
     relay.rewrite(&bed.fill(&pipeline(&bed, "").edit("name: <name>", "name: <name>2")));
     let ended = relay.command(&["run"], &["--once", "--http", "off", "--from-slot"]);
     assert_ended(&ended, 1, "add `public.moved` to");
-    assert!(!ended.stderr.contains("Afterwards"), "{}", ended.stderr);
+    assert!(!ended.stderr.contains("afterwards"), "{}", ended.stderr);
 }
 
 #[test]

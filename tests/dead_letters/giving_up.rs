@@ -155,13 +155,11 @@ fn status_shows_the_oldest_pending_event_and_the_give_up_command_dead_letters_it
     let shown = tailpost(["status", "--http", &relay.http()]).stdout;
     let position = event["position"].as_str().unwrap();
     let line = format!(
-        "id stuck, at {position}, for sink target to {}, attempts 1; last error: ",
+        "id stuck, at {position}, for sink target to {}, attempts 1",
         target.url()
     );
     assert!(
-        shown
-            .lines()
-            .any(|shown| shown.contains(&line) && shown.contains("answers 500")),
+        shown.contains(&line) && shown.matches("answers 500").count() == 1,
         "{shown}"
     );
 

@@ -16,7 +16,7 @@ fn in_an_outage_of_kafka_the_page_offers_no_give_up_and_the_status_counts_the_wa
     relay.wait_not_ready("no Kafka broker answers");
     let status = || tailpost(["status", "--http", &relay.http()]).stdout;
     eventually(DEADLINE, "the status counts the event", || {
-        status().contains("events read and waiting: 1")
+        status().contains(" 1 in flight")
     });
     assert!(status().lines().next().unwrap().contains(": stuck"), "{}", status());
     assert!(!relay.get("/").unwrap().body.contains("give-up"));

@@ -38,7 +38,7 @@ fn init_warns_if_sample_rows_do_not_fit_their_column_names_and_never_prints_thei
     let ended = user.init(&[]);
     assert!(!format!("{ended:?}").contains("private"), "{ended:?}");
     for warning in [
-        "values repeat",
+        "duplicate values",
         "not JSON objects",
         "no topic may have",
         "no key",

@@ -68,7 +68,7 @@ fn a_backfill_waits_for_a_slow_query(db: Db) {
     let mut relay = kept_rows::relay(&bed, &format!("{{backfill: {{where: '{slow}'}}}}"), "");
     relay.start();
     assert_arrives(&bed, &mut relay);
-    assert_eq!(relay.count_log("started again"), 0, "{}", relay.log());
+    assert_eq!(relay.count_log("is reconnecting"), 0, "{}", relay.log());
 }
 
 over_each!(the_checkpoints_store_replaces_a_mute_connection: #[ignore] postgres, #[ignore] mariadb);

@@ -61,7 +61,7 @@ fn a_backfill_and_verify_outlast_the_servers_snapshots() {
             .is_some_and(|saved| saved.backfill_position().is_none())
     });
     relay.wait_published(last as u64);
-    assert_eq!(relay.count_log("started again"), 0, "{}", relay.log());
+    assert_eq!(relay.count_log("is reconnecting"), 0, "{}", relay.log());
     relay.stop();
     let verified = std::thread::scope(|scope| {
         let verifying = scope.spawn(|| relay.command(&["verify"], &["--since", "1h", "--from", "rows"]));
@@ -161,5 +161,5 @@ fn the_stream_waits_for_a_reply_on_which_the_server_still_works() {
     relay.wait_log("the change stream has not moved");
     write(&bed, 1..=1);
     relay.wait_published(1);
-    assert_eq!(relay.count_log("started again"), 0, "{}", relay.log());
+    assert_eq!(relay.count_log("is reconnecting"), 0, "{}", relay.log());
 }

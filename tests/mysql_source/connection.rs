@@ -259,7 +259,7 @@ fn each_authentication_method_works_and_a_refused_login_names_its_cause(db: Db) 
         ),
         (
             format!("mysql://reader_user:reader-pw{at}"),
-            vec!["1227", "GRANT ", " ON *.* to the DSN's user"],
+            vec!["1227", "GRANT ", " ON *.* TO <user of the DSN>"],
         ),
     ] {
         door.refuses(&way, &because);
@@ -311,7 +311,7 @@ fn a_user_that_lacks_a_privilege_is_refused_and_the_error_names_the_grant(db: Db
             ))
             .unwrap();
         let dsn = format!("mysql://{}:fresh-pw@127.0.0.1:<port>/", fresh.name);
-        let remedy = format!("GRANT {missing} ON *.* to the DSN's user");
+        let remedy = format!("GRANT {missing} ON *.* TO <user of the DSN>");
         door.refuses(&dsn, &[&remedy]);
         // Events arrive without any privilege on the tables, because the binlog has everything.
         door.bed

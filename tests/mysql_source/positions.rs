@@ -119,7 +119,7 @@ fn a_start_position_that_the_server_lacks_is_refused_with_the_reason(binlog: Bin
         let mut relay = starting(&bed, &start, "events");
         let line = relay.fails();
         println!("{line}");
-        for text in because.into_iter().chain(["Remedy: ", advice]) {
+        for text in because.into_iter().chain([" remedy=", advice]) {
             assert!(line.contains(text), "expected `{text}` in: {line}");
         }
         relay.checked(1, &[advice]);
@@ -454,7 +454,7 @@ fn a_pipeline_evicted_by_a_duplicate_server_id_halts_instead_of_reconnecting() {
         second.wait_ready();
         insert(&bed, 1);
         second.wait_published(1);
-        assert!(!second.log().contains("started again"), "{}", second.log());
+        assert!(!second.log().contains("is reconnecting"), "{}", second.log());
         eventually(DEADLINE, "one reader", || bed.dump_of(&second).is_some());
     }
 }

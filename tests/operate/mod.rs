@@ -6,6 +6,7 @@ mod check;
 mod cli;
 mod database_upgrade;
 mod examples;
+mod help_width;
 mod http_port;
 mod logins;
 mod managed_services;

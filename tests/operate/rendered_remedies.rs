@@ -52,7 +52,7 @@ mod without_servers {
             .diagnosis(),
             tailpost_binlog::rows::PlanError::NoNames { table: name() }.diagnosis(),
             tailpost_learn::mapping::MappingError::NoPayloadColumn { table: name() }.diagnosis(),
-            tailpost_processors::EventProblem::NoTimestamp { field: name() }.diagnosis(),
+            tailpost_processors::EventProblem::NotBase64 { field: name() }.diagnosis(),
             tailpost_readers::scan::ScanError::Source(SourceError::from(tailpost_source_mysql::MysqlError::from(
                 MysqlClientError::ClearTextUnverified,
             )))
@@ -115,17 +115,10 @@ mod without_servers {
         answers
     }
 
-    fn visible_text(html: &str) -> String {
-        let text = html.replace("<code>", "`").replace("</code>", "`");
-        [
-            ("&lt;", "<"),
-            ("&gt;", ">"),
-            ("&quot;", "\""),
-            ("&#39;", "'"),
-            ("&amp;", "&"),
-        ]
-        .iter()
-        .fold(text, |text, (entity, sign)| text.replace(entity, sign))
+    /// Leaves out markup and punctuation, which each edge writes in its own way.
+    fn letters(text: &str) -> String {
+        let markup = regex::Regex::new(r"</?code>|&#?\w+;|\W").unwrap();
+        String::from_iter(markup.split(text))
     }
 
     #[tokio::test]
@@ -147,11 +140,15 @@ mod without_servers {
                     "the terminal",
                     tailpost_observe::text::render(&serde_json::from_str(&status).unwrap(), |line, _| line.to_owned()),
                 ),
-                ("the page", visible_text(&page)),
+                ("the page", page),
             ];
             for (edge, text) in edges {
                 for part in failure.remedies().iter().map(String::as_str).chain([failure.cause()]) {
-                    assert_eq!(text.matches(part).count(), 1, "{edge} must have `{part}` once: {text}");
+                    assert_eq!(
+                        letters(&text).matches(&letters(part)).count(),
+                        1,
+                        "{edge} must have `{part}` once: {text}"
+                    );
                 }
             }
         }

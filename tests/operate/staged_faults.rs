@@ -9,11 +9,15 @@ use std::os::unix::fs::symlink;
 use std::path::Path;
 use std::time::Duration;
 
+use tailpost_core::report::ACCOUNT;
+
 use crate::postgres_source::slot::{lose_slot, short_of_space};
 use crate::support::cli::tailpost;
 use crate::support::relay::{Relay, free_address};
 use crate::support::target::{Answer, Target};
-use crate::support::{ANY_OUTBOX, Bed, DEADLINE, Db, EditText, Event, OUTBOX, TestBed, found, over_each, variable};
+use crate::support::{
+    ANY_OUTBOX, Bed, DEADLINE, Db, EditText, Event, OUTBOX, TestBed, as_logged, found, over_each, variable,
+};
 
 const PIPELINE: &str = "
 apiVersion: tailpost/v1
@@ -69,7 +73,7 @@ fn told(relay: &mut Relay, pipeline: &str, cause: &str, keeps_from_ready: bool) 
             found(DEADLINE, &what, || read().filter(|text| text.contains(cause))),
         ));
     };
-    wait("`last error` of status", &|| status_line(relay, pipeline, "last error"));
+
     wait("the pipeline's page", &|| {
         page_text(relay, &format!("/?pipeline={pipeline}"), "<div class=\"alarm", "<h3>")
     });
@@ -80,6 +84,7 @@ fn told(relay: &mut Relay, pipeline: &str, cause: &str, keeps_from_ready: bool) 
             page_text(relay, "/", "<article", "</article>").or_else(|| page_text(relay, "/", "<section", "<h3>"))
         });
     } else {
+        wait("`last error` of status", &|| status_line(relay, pipeline, "last error"));
         relay.wait_ready();
     }
     told
@@ -237,8 +242,8 @@ fn a_missing_topic_is_reported_with_a_remedy() {
     let words = Words {
         object: &topic,
         found: "does not exist",
-        expected: "the broker creates the topic if auto.create.topics.enable is on",
-        ..words
+        expected: "turn on auto.create.topics.enable",
+        remedy: "create the topic, set create_topics",
     };
     words.are_in("check", &beforehand);
 }
@@ -261,7 +266,7 @@ fn a_poison_message_is_reported_with_a_remedy() {
     words.are_told(&mut relay, &bed.name, false);
     assert_eq!(
         status_line(&relay, &bed.name, "dead").as_deref(),
-        Some("1 (poison_message 1)")
+        Some("1 (poison_message 1) since the process started")
     );
     checked(&relay.pipeline_file(), "ok    Kafka");
 }
@@ -397,7 +402,7 @@ fn a_payload_that_breaks_its_schema_is_reported_with_a_remedy() {
     words.are_told(&mut relay, &bed.name, false);
     assert_eq!(
         status_line(&relay, &bed.name, "dead").as_deref(),
-        Some("1 (schema_validation_failed 1)")
+        Some("1 (schema_validation_failed 1) since the process started")
     );
     checked(&relay.pipeline_file(), "ok    Kafka");
 }
@@ -464,7 +469,10 @@ fn assert_foreseen(bed: &TestBed, relay: &mut Relay, words: &[&str]) {
     let beforehand = checked(&relay.pipeline_file(), "FAIL");
     // Only `check` puts the role's name into a statement.
     let role = crate::support::faults::remedy::between(&beforehand, "ALTER ROLE ", " ");
-    let beforehand = beforehand.edit_if_present(&format!("ALTER ROLE {}", role.unwrap_or_default()), "ALTER ROLE ...");
+    let beforehand = beforehand.edit_if_present(
+        &format!("ALTER ROLE {}", role.unwrap_or_default()),
+        &format!("ALTER ROLE {ACCOUNT}"),
+    );
     let sound = OUTBOX.edit("<name>", "<name>-beside");
     let sound = sound.edit("<slot>", "<slot>_beside");
     let sound = beside(relay, &bed.fill(&sound.edit("<publication>", "<publication>_beside")));
@@ -473,7 +481,7 @@ fn assert_foreseen(bed: &TestBed, relay: &mut Relay, words: &[&str]) {
     let mut told = told(relay, &bed.name, words[0], true);
     let (_, text) = beforehand.split_once(": ").expect("a subject and a text");
     assert!(
-        told[0].1.contains(text),
+        told[0].1.contains(&as_logged(text)),
         "`check` says\n{text}\nand the log\n{}",
         told[0].1
     );
@@ -573,7 +581,11 @@ fn a_damaged_checkpoint_is_reported_by_check_and_run() {
 fn a_role_that_may_not_replicate_is_reported_by_check_and_run() {
     let bed = TestBed::new();
     let mut relay = bed.relay(&OUTBOX.edit("<dsn>", &bed.postgres.app_url));
-    assert_foreseen(&bed, &mut relay, &["FATAL 42501", "ALTER ROLE ... REPLICATION"]);
+    assert_foreseen(
+        &bed,
+        &mut relay,
+        &["FATAL 42501", &format!("ALTER ROLE {ACCOUNT} REPLICATION")],
+    );
 }
 
 #[test]

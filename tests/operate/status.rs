@@ -82,7 +82,7 @@ fn status_shows_events_positions_and_retained_log(db: Db) {
         "{}",
         text.stdout
     );
-    assert_eq!(said(&text.stdout, "dead"), Some("0"));
+    assert_eq!(said(&text.stdout, "dead"), Some("0 since the process started"));
     assert_eq!(said(&text.stdout, "next retry"), None);
     let acked = said(&text.stdout, "acked").expect("a place");
     assert!(!acked.is_empty(), "{}", text.stdout);
@@ -116,8 +116,9 @@ fn status_shows_the_next_retry_while_a_server_is_unreachable(db: Db) {
         retry.starts_with("attempt ") && retry.contains(" of the source in "),
         "{retry}"
     );
-    let error = said(&text.stdout, "last error").expect("a line");
-    assert!(error.contains(" UTC: cannot connect to "), "{error}");
+    let error = said(&text.stdout, "ready").expect("a line");
+    assert!(error.starts_with("no: cannot connect to "), "{error}");
+    assert_eq!(said(&text.stdout, "last error"), None, "each cause is shown once");
     server.up();
     relay.wait_ready();
     assert_eq!(pipeline(&relay)["retry"], Value::Null);
@@ -271,7 +272,7 @@ fn a_pipeline_is_not_ready_after_too_many_attempts_of_one_delivery() {
     assert!(reason.contains("answers 500"), "{reason}");
     let over = "; sink `hook`: a delivery was tried ";
     assert!(
-        reason.contains(over) && reason.ends_with(" times, more than --ready-max-attempts of 3"),
+        reason.contains(over) && reason.contains(" times, more than --ready-max-attempts of 3"),
         "{reason}"
     );
     target.behave(|_, _| Answer::Status(200));

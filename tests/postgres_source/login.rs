@@ -1,7 +1,7 @@
 //! Passwords that are hashed with more SCRAM iterations than the default.
 
 use crate::support::server::OwnServer;
-use crate::support::{EditText, Emit, OUTBOX, TestBed, message, variable};
+use crate::support::{EditText, Emit, OUTBOX, TestBed, as_logged, message, variable};
 
 #[test]
 #[ignore = "make test-all"]
@@ -27,7 +27,10 @@ fn a_login_with_600000_scram_iterations_works_and_an_excessive_count_is_reported
         "UPDATE pg_authid SET rolpassword = 'SCRAM-SHA-256$2000000000:c2FsdA==${key}:{key}' WHERE rolname = 'repl'"
     ));
     let named = "2000000000 iterations, expected at most 10000000. Remedy: lower scram_iterations";
-    for said in [relay.checked(1, &[]), relay.fails()] {
-        assert!(said.contains(named) && !said.contains("check the password"), "{said}");
+    for (said, named) in [
+        (relay.checked(1, &[]), named.to_owned()),
+        (relay.fails(), as_logged(named)),
+    ] {
+        assert!(said.contains(&named) && !said.contains("check the password"), "{said}");
     }
 }

@@ -230,7 +230,7 @@ fn check_fails_if_the_first_start_could_not_create_the_publication() {
     let mut relay = bed.outboxes("public.foreign_o");
     relay.checked(1, &["is not the owner of", r#"as the owner "postgres", run CREATE"#]);
     relay.start();
-    relay.wait_halted(&["is not the owner", "Remedy"]);
+    relay.wait_halted(&["is not the owner", " remedy="]);
 
     let bed = TestBed::new();
     bed.app().batch_execute("CREATE TABLE o (payload TEXT)").unwrap();

@@ -19,7 +19,7 @@ fn halted(bed: &TestBed, pipeline: &str, messages: &[String], remedy: &str) -> R
     relay.run_once();
     bed.app().emit_all("outbox", messages).unwrap();
     let line = relay.fails();
-    let (_, advice) = line.split_once(". Remedy: ").expect("a remedy");
+    let (_, advice) = line.split_once(" remedy=").expect("a remedy");
     assert!(advice.starts_with(remedy), "{line}");
     match advice.split_once("`default_topic`") {
         Some((_, fallback)) => assert!(fallback.contains("consumers may miss them"), "{line}"),

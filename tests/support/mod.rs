@@ -30,7 +30,7 @@ pub use db::Db;
 pub(crate) use db::over_each;
 pub use machine::{heavy, unique_name};
 pub use postgres::{Emit, message};
-pub use text::EditText;
+pub use text::{EditText, as_logged};
 pub use wait::{DEADLINE, eventually, found, reaches};
 
 /// A variable that `tools/servers.sh env` prints.

@@ -28,3 +28,8 @@ impl EditText for str {
         self.replacen(old, new, 1)
     }
 }
+
+/// Rewrites a message of the terminal into the form of the log, where the remedy is a field.
+pub fn as_logged(message: &str) -> String {
+    message.edit_if_present(". Remedy: ", " remedy=")
+}

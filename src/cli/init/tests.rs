@@ -1,6 +1,7 @@
 //! Tests of the choice of a table and of its columns. A model wrote these tables in the styles of many applications.
 
 use tailpost_convert::yaml::YamlMapping;
+use tailpost_core::report::Failure;
 use tailpost_learn::field::EventField;
 use tailpost_learn::mapping::ColumnMapping;
 use tailpost_learn::waiting::{ConditionSyntax, SentMarks};
@@ -62,7 +63,7 @@ fn mapped(description: &str, dialogue: &mut UserDialogue) -> String {
                 .filter_map(|field| Some(format!("{}={}", field.name(), mapping.column_path(field)?)));
             pairs.collect::<Vec<_>>().join(" ")
         }
-        Err(error) => error.to_string(),
+        Err(error) => error.diagnosis().line(),
     }
 }
 
@@ -204,7 +205,10 @@ fn init_asks_which_column_is_the_payload_and_writes_no_file_without_an_answer() 
             mapped(&format!("o id:serial {columns}"), &mut dialogue).starts_with(&choice),
             "{columns}"
         );
-        assert!(dialogue.unanswered.unwrap().to_string().contains(&choice), "{columns}");
+        assert!(
+            dialogue.unanswered.unwrap().diagnosis().line().contains(&choice),
+            "{columns}"
+        );
     }
     let mut dialogue = UserDialogue {
         answers: Some(Box::new(&b"0\nwhat\n 2\r\n"[..])),
@@ -252,7 +256,7 @@ fn init_picks_the_outbox_table_among_inbox_job_archive_and_chat_tables() {
         let found = match choose_outbox_table(&tables, None, None, &mut dialogue) {
             Ok(TableChoice::Table(table)) => table.name.clone() + &"?".repeat(dialogue.warnings.len()),
             Ok(_) => "nothing".to_owned(),
-            Err(error) => error.to_string().split_once("Remedy: ").unwrap().1.to_owned(),
+            Err(error) => error.diagnosis().remedy().unwrap(),
         };
         assert_eq!(found, expected);
     }
@@ -394,6 +398,6 @@ fn a_kafka_url_gives_the_login_and_keeps_each_password_out_of_the_file() {
         "h:1?auth=plain",
         "h:1?ca=a&ca=b",
     ] {
-        assert!(!keys(address).unwrap_err().to_string().contains("SECRET"));
+        assert!(!keys(address).unwrap_err().diagnosis().line().contains("SECRET"));
     }
 }

@@ -282,6 +282,6 @@ fn accept_gap_after_removing_an_outbox_from_the_config_skips_no_event_of_the_rem
     relay.rewrite(&bed.fill(&at_latest(&bed, ANY_OUTBOX)));
     run_once_with(&mut relay, "--accept-gap");
     deliver(&bed, &mut relay, 3..=3);
-    assert_eq!(relay.count_log("selects less"), 0);
+    assert_eq!(relay.count_log("was removed from the pipeline file"), 0);
     assert_arrived(&bed, 1..=3);
 }

@@ -16,7 +16,7 @@ use crate::support::{ANY_OUTBOX, Bed, DEADLINE, Db, EditText, eventually, over_e
 
 /// Checks that the line names `first` before it names a flag.
 fn assert_comes_first(line: &str, first: &str) {
-    let (_, remedy) = line.split_once("Remedy: ").expect("a remedy");
+    let (_, remedy) = line.split_once(" remedy=").expect("a remedy");
     assert!(
         remedy.find(first).expect(first) < remedy.find(" --").unwrap_or(usize::MAX),
         "{line}"

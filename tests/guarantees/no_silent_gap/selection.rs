@@ -6,7 +6,7 @@ use crate::support::faults::remedy;
 use crate::support::relay::Relay;
 use crate::support::{Bed, DEADLINE, Db, Event, eventually, over_each, reaches};
 
-const LESS: &str = "selects less than before";
+const LESS: &str = "was removed from the pipeline file";
 
 fn has_alert(relay: &Relay) -> bool {
     tailpost(["alert", "check", "--http", &relay.http()])

@@ -12,7 +12,7 @@ use crate::support::{Bed, Db, EditText, over_each};
 fn halt_with_flag(relay: &mut Relay, flags: &[&str]) -> String {
     relay.start_with(flags);
     let line = relay.wait_halted(&["--accept-gap"]);
-    let (_, remedy) = line.split_once("Remedy: ").unwrap();
+    let (_, remedy) = line.split_once(" remedy=").unwrap();
     format!("--{}", remedy::between(remedy, " --", " ").unwrap())
 }
 

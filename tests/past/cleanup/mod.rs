@@ -172,7 +172,7 @@ fn the_clean_up_waits_for_a_required_second_sink_and_check_warns_of_an_optional_
 #[test]
 fn check_reports_a_missing_privilege_or_time_column() {
     let bed = kept_rows::bed(Db::Mysql);
-    kept_rows::relay(&bed, "", "cleanup: {after: 1h}").checked(1, &["FAIL  cleanup: run GRANT SELECT, DELETE ON"]);
+    kept_rows::relay(&bed, "", "cleanup: {after: 1h}").checked(1, &["FAIL  cleanup: ", "run GRANT SELECT, DELETE ON"]);
     kept_rows::relay(&bed, "", "cleanup: {after: 1h, column: at}")
         .checked(1, &["has no column `at`", "cleanup.column"]);
     kept_rows::relay(&bed, "", "cleanup: {after: 1h, column: id}").checked(1, &["is neither a time nor an integer"]);

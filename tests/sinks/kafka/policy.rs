@@ -2,7 +2,7 @@
 
 use crate::support::kafka::broker_node::BrokerNode;
 use crate::support::server::Postgres;
-use crate::support::{ANY_OUTBOX, EditText, Emit, TestBed};
+use crate::support::{ANY_OUTBOX, EditText, Emit, TestBed, as_logged};
 
 const SENTENCE: &str = "This name belongs to the platform team (PolicyViolation)";
 
@@ -24,7 +24,7 @@ fn topic_creation_refused_by_a_broker_policy_falls_back_or_quotes_the_refusal() 
         );
         refused.checked(1, &[&line]);
         let error = refused.fails();
-        assert!(error.contains(&line), "{error}");
+        assert!(error.contains(&as_logged(&line)), "{error}");
 
         let mut relay = bed.relay(&with_checkpoint("positions", sink_keys));
         relay.checked(0, &[]);

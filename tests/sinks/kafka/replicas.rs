@@ -3,7 +3,7 @@
 use crate::support::kafka::broker_node::BrokerNode;
 use crate::support::relay::Relay;
 use crate::support::server::Postgres;
-use crate::support::{ANY_OUTBOX, DEADLINE, EditText, Emit, TestBed, eventually, heavy};
+use crate::support::{ANY_OUTBOX, DEADLINE, EditText, Emit, TestBed, as_logged, eventually, heavy};
 
 /// A running pipeline, one of whose topics needs both brokers.
 struct Demanding {
@@ -58,7 +58,7 @@ fn too_few_in_sync_replicas_are_reported_and_delivery_waits_for_them() {
     }
     for Demanding { relay, cause, .. } in &mut pipelines {
         relay.wait_not_ready(cause);
-        relay.wait_log(cause);
+        relay.wait_log(&as_logged(cause));
         eventually(DEADLINE, "the status has the cause", || {
             relay.status().to_string().contains(&*cause)
         });

@@ -395,7 +395,7 @@ fn the_clean_up_keeps_rows_through_a_restart_until_a_stopped_replica_has_their_e
     );
     relay.start_ready();
     relay.wait_log("lacks the events since the start of this process");
-    relay.wait_log("cannot save that the target may lack events");
+    relay.wait_log("cannot save the warning of possible losses");
     eventually(DEADLINE, "two rounds that keep the rows", || {
         relay.metric("tailpost_cleanup_failures_total", &[]) >= 2.0
     });

@@ -43,7 +43,7 @@ fn a_missing_path_and_an_empty_folder_are_errors() {
     assert_eq!(
         errors.to_string(),
         format!(
-            "{}: cannot be read: no such file or folder\n{}: no pipeline files in this folder: expected names that end in .yaml or .yml",
+            "{}: cannot be read: no such file or directory\n{}: no pipeline files in this directory: expected names that end in .yaml or .yml",
             missing.display(),
             folder.path().display()
         )

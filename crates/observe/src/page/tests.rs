@@ -206,7 +206,7 @@ fn dead_letters_and_skipped_events_older_than_an_hour_leave_the_pipeline_shown_a
 fn the_page_warns_of_events_skipped_after_a_config_change_and_shows_the_fix() {
     let mut pipeline = streaming("p", |_| {});
     pipeline.events.skipped.insert("left_out".to_owned(), 1);
-    pipeline.left_out = Some("the file leaves out prefix `a`. Remedy: select it again".into());
+    pipeline.left_out = Some(diagnosis!("the file leaves out prefix `a`").with_remedy("select it again"));
     let health = Health::from_report(&pipeline, &Trend::default());
     assert_eq!((health.level, health.word), (Urgency::Warning, "left out"));
     let page = page(vec![pipeline], &Trend::default(), "");
@@ -280,5 +280,6 @@ fn the_status_table_shows_the_failed_sink_of_a_ready_pipeline() {
     use crate::text_table::{PROBLEM_COLUMN, pipeline_table_row};
     let mut pipeline = streaming("p", |_| {});
     pipeline.sinks[0].trouble = Some("refused".into());
+    pipeline.problems = Some(pipeline.list_problems());
     assert!(pipeline_table_row(&pipeline, 0)[PROBLEM_COLUMN].ends_with("`: refused"));
 }

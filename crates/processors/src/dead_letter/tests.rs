@@ -14,8 +14,7 @@ use crate::ProcessorChain;
 use crate::tests::sample::*;
 
 const POSITION_TEXT: &str = "00000016B374D848-00000016B374D800-2";
-const CONTEXT_TEXT: &str =
-    r#"{"commit_time_us":1700000000123456,"place":{"postgres":{"base":97500057600,"last_event_end":0,"xid":731}}}"#;
+const CONTEXT_TEXT: &str = r#"{"commit_time_us":1700000000123456,"place":{"postgres":{"base":97500057600,"last_event_end":0,"xid":731}},"refusal":"other"}"#;
 
 fn letters(oversized: OversizedDeadLetter) -> DeadLetterBuilder {
     DeadLetterBuilder {

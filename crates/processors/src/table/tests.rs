@@ -114,7 +114,7 @@ fn a_missing_topic_or_url_field_is_reported_with_a_remedy() {
         (
             "${kind}",
             row(SelectedAs::Table, Operation::Insert, &orders(), None, Some(nulls)),
-            "expected a text, a number or a boolean in that field",
+            "put a text, a number or a boolean into that field",
         ),
     ];
     for (template, event, helps) in cases {

@@ -8,6 +8,7 @@ use std::path::Path;
 use RecoveryOverride::{AcceptGap, FromSlot, Nothing};
 use tailpost_config as config;
 use tailpost_core::position::{Lsn, PostgresPosition, SlotIdentity};
+use tailpost_core::report::Failure;
 use tailpost_stores::earlier_runs::{EarlierRunTrace, TraceOrigin, TracedCheckpoint};
 
 use super::*;
@@ -117,7 +118,10 @@ pub fn trace_of(edits: &[Edit]) -> EarlierRunTrace {
 /// The name of the error's variant. Also checks that its text has its remedies.
 pub fn halt_name(error: impl Into<SourceError>) -> String {
     let error: SourceError = error.into();
-    assert!(error.to_string().ends_with(&error.remedies().to_string()), "{error}");
+    assert!(
+        error.diagnosis().line().ends_with(&error.remedies().to_string()),
+        "{error}"
+    );
     let shown = format!("{error:?}");
     shown.split(' ').next().unwrap().rsplit('(').next().unwrap().to_owned()
 }

@@ -183,7 +183,7 @@ fn invalid_validate_settings_are_refused_at_their_key() {
         ),
         (
             "schemas: {folder: none}",
-            ".schemas.folder: `none` cannot be read: no such file or folder",
+            ".schemas.folder: `none` cannot be read: no such file or directory",
         ),
         (
             "schemas: {folder: src/key}",

@@ -21,3 +21,28 @@ pub(super) fn is_outbox_event(stored_error: &str) -> bool {
 pub(super) fn has_failed_mask(stored_error: &str) -> bool {
     stored_error.contains("` cannot be masked: ")
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_errors_of_earlier_versions_give_their_kind() {
+        for (error, kind) in [
+            (
+                "the row does not fit `layout: cap`: `id` is missing",
+                RefusalKind::LayoutMismatch,
+            ),
+            (
+                "the row does not fit `layout: cap`: a column cannot be read",
+                RefusalKind::Other,
+            ),
+            (
+                "after masking by the processor `m`, the payload lacks `a`",
+                RefusalKind::AfterMask,
+            ),
+        ] {
+            assert_eq!(refusal_kind(error), kind, "{error}");
+        }
+    }
+}

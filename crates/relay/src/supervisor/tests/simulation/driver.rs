@@ -3,15 +3,9 @@
 //! Each process has its own runtime with a paused clock, which advances only to the world's next event. So the driver
 //! can drop a whole process at any step, like SIGKILL, or suspend it for a while, like SIGSTOP.
 
-use super::log::Kind;
-use super::parts::{Place, SimulatedParts};
-use super::rules::policy;
-use super::scenario::Scenario;
-use super::world::{Action, Event, Millis, ProcessId, ProcessState, Shared, World};
-use crate::supervisor::pipeline_sink::PipelineSink;
-use crate::supervisor::{PipelineError, Supervisor};
 use std::sync::Arc;
 use std::time::Duration;
+
 use tailpost_config::{ErrorPolicies, ErrorPolicy};
 use tailpost_core::delivery::DeliveryErrorKind;
 use tailpost_core::report::Failure as _;
@@ -23,6 +17,14 @@ use tokio::runtime::{Builder, Runtime};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, advance, sleep_until};
 use tokio_util::sync::CancellationToken;
+
+use super::log::Kind;
+use super::parts::{Place, SimulatedParts};
+use super::rules::policy;
+use super::scenario::Scenario;
+use super::world::{Action, Event, Millis, ProcessId, ProcessState, Shared, World};
+use crate::supervisor::pipeline_sink::PipelineSink;
+use crate::supervisor::{PipelineError, Supervisor};
 
 /// Longest time between two checks of the rules.
 const LOOK: Millis = 250;
