@@ -1,12 +1,9 @@
 //! `tailpost cleanup`: counts or deletes the old outbox rows that the pipeline's cleanup keeps.
 
-use super::shared::output::{print_and_report_write_error, print_json};
-use super::shared::pipeline_choice::OnePipelineArguments;
-use super::shared::progress::ProgressBar;
-use super::shared::signals::stop_on_signals;
+use std::process::ExitCode;
+
 use clap::Args;
 use serde_json::json;
-use std::process::ExitCode;
 use tailpost_cleanup::{CleanupContext, ManualCleanup, ReplayedRowsError, ReplayedSink, UnsentRowCounts};
 use tailpost_config::{LoadedPipeline, Pipeline};
 use tailpost_core::position::Position;
@@ -20,6 +17,11 @@ use tailpost_source::SourceError;
 use tailpost_stores::checkpoints::{CheckpointError, read_saved_position};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
+
+use super::shared::output::{print_and_report_write_error, print_json};
+use super::shared::pipeline_choice::OnePipelineArguments;
+use super::shared::progress::ProgressBar;
+use super::shared::signals::stop_on_signals;
 
 #[derive(Debug, Args)]
 pub(super) struct CleanupArguments {
@@ -59,7 +61,10 @@ enum CleanupError {
         "`{0}` is new to the pipeline, which may still publish its rows: let the pipeline run with this file first"
     )]
     NewTable(String),
-    #[error("the pipeline last ran with other brokers or topics than this file has, so they may lack the rows")]
+    #[error(
+        "the pipeline last ran with other brokers or topics than this file has, so the file's topics may lack the \
+         events of the rows to delete"
+    )]
     #[remedy("give the pipeline's own file, or let it run with this file first")]
     OtherDestinations,
     #[error(

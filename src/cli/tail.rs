@@ -1,10 +1,9 @@
 //! `tailpost tail`: prints the records that a pipeline would publish, without sending them to its sinks.
 
-use super::shared::pipeline_choice::{OnePipelineArguments, narrow_pipeline_to_sink};
-use super::shared::signals::stop_on_signals;
-use clap::Args;
 use std::path::Path;
 use std::process::ExitCode;
+
+use clap::Args;
 use tailpost_config::Pipeline;
 use tailpost_core::position::Position;
 use tailpost_core::report::{Diagnosis, Failure, diagnosis};
@@ -13,6 +12,9 @@ use tailpost_observe::logs::LogFormat;
 use tailpost_readers::tail;
 use tailpost_stores::checkpoints::read_saved_position;
 use tokio_util::sync::CancellationToken;
+
+use super::shared::pipeline_choice::{OnePipelineArguments, narrow_pipeline_to_sink};
+use super::shared::signals::stop_on_signals;
 
 #[derive(Debug, Args)]
 pub(super) struct TailArguments {

@@ -1,14 +1,16 @@
 //! The lines of `tailpost check` about the rows that the tables already have.
 
-use super::ExistingRowsDecision;
-use crate::Rows;
 use std::sync::Arc;
+
 use tailpost_config::Pipeline;
 use tailpost_core::position::{BackfillScope, Position, TableCursor};
 use tailpost_core::report::finding::Finding;
 use tailpost_core::report::{Failure, diagnosis};
 use tailpost_source::RecoveryOverride;
 use tailpost_source::backfill_plan::{BackfillPlan, BackfillPurpose};
+
+use super::ExistingRowsDecision;
+use crate::Rows;
 
 pub const BACKFILL: &str = "backfill";
 pub const EXISTING: &str = "existing rows";

@@ -1,13 +1,14 @@
 //! `cleanup.delete_unpublished`: writes a note for each row that the tables have at the first start with that key.
 
-use super::CleanupContext;
-use super::table::{ScanPosition, TableToClean};
 use jiff::Timestamp;
 use tailpost_core::receipt::RowTimes;
 use tailpost_core::report::{Failure, diagnosis, log_failure};
 use tailpost_source::ownership::DeleteUnpublishedTrigger;
 use tailpost_source::{RecoveryOverride, SourceError};
 use tokio::sync::oneshot;
+
+use super::CleanupContext;
+use super::table::{ScanPosition, TableToClean};
 
 /// Returns the trigger and the work, which ends at once if the trigger is dropped.
 pub fn prepare_delete_unpublished(context: CleanupContext) -> (DeleteUnpublishedTrigger, impl Future<Output = ()>) {

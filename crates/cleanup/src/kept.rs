@@ -1,13 +1,10 @@
 //! The old rows that have no note: the running pipeline counts them, `tailpost replay --kept` sends them, and
 //! `tailpost cleanup` deletes them.
 
-use super::replayed_rows::{ReplayedRowsError, ReplayedRowsFile, ReplayedSink, UnsentRowCounts};
-use super::table::TableToClean;
-use super::unmarked_rows::RowsNotMarkedDelivered;
-use super::{CleanupContext, OutboxCleaner, table_index, timestamp_ago};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
 use futures_util::future::BoxFuture;
 use jiff::Timestamp;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tailpost_core::batch::LogBatch;
 use tailpost_core::position::{Position, ReaderIdentity};
 use tailpost_core::receipt::{DeliveryReceipt, RowFingerprint, RowTimes};
@@ -18,6 +15,11 @@ use tailpost_source::SourceError;
 use tailpost_source::replay::KeptRowLookup;
 use tailpost_sql::{TableConnection, TableDescription};
 use tokio_util::sync::CancellationToken;
+
+use super::replayed_rows::{ReplayedRowsError, ReplayedRowsFile, ReplayedSink, UnsentRowCounts};
+use super::table::TableToClean;
+use super::unmarked_rows::RowsNotMarkedDelivered;
+use super::{CleanupContext, OutboxCleaner, table_index, timestamp_ago};
 
 /// The most old rows of a table that are compared with the notes one by one.
 const MAX_COMPARED: u64 = 100_000;

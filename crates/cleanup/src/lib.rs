@@ -15,17 +15,18 @@ mod round;
 mod table;
 mod unmarked_rows;
 
+use std::any::Any;
+use std::collections::{HashMap, HashSet};
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
 pub use delete_unpublished::prepare_delete_unpublished;
 use futures_util::future::BoxFuture;
 use jiff::Timestamp;
 pub use kept::{KeptRowSet, ManualCleanup};
 pub use preflight::check_cleanup;
 pub use replayed_rows::{ReplayedRowsError, ReplayedRowsFile, ReplayedSink, UnsentRowCounts};
-use std::any::Any;
-use std::collections::{HashMap, HashSet};
-use std::path::Path;
-use std::sync::Arc;
-use std::time::Duration;
 use table::TableToClean;
 use tailpost_clients::schema_registry::SchemaIdConfirmer;
 use tailpost_config::{CleanupConfig, Pipeline, SourceConfig};

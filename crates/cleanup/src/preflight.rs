@@ -1,7 +1,5 @@
 //! Checks that the cleanup can find and delete old rows, without deleting any.
 
-use super::table::TableToClean;
-use super::timestamp_ago;
 use tailpost_config::{CleanupConfig, CommitPolicy, Pipeline, ProcessorConfig};
 use tailpost_core::report::finding::Finding;
 use tailpost_core::report::{ACCOUNT, Failure, diagnosis};
@@ -9,7 +7,10 @@ use tailpost_source::progress::table_progress::with_progress;
 use tailpost_source::{SourceError, TableError, layouts};
 use tailpost_sql::{SqlDatabase, TableConnection};
 
-const SUBJECT: &str = "clean-up";
+use super::table::TableToClean;
+use super::timestamp_ago;
+
+const SUBJECT: &str = "cleanup";
 
 /// The lines of `tailpost check` about the cleanup.
 pub async fn check_cleanup(database: &dyn SqlDatabase, pipeline: &Pipeline) -> Vec<Finding> {

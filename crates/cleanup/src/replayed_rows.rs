@@ -2,14 +2,13 @@
 //!
 //! Commands write this file. The pipeline adds the rows that only some sinks have refused, for the other sinks. The running pipeline turns its rows into notes, and `tailpost cleanup` deletes them.
 
-use super::kept::run_blocking;
-use super::unmarked_rows::{RowsNotMarkedDelivered, UnnotedRow};
-use rusqlite::{Connection, params};
 use std::fs::{self, OpenOptions};
 use std::io;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+
+use rusqlite::{Connection, params};
 use tailpost_config::{Pipeline, SinkConfig};
 use tailpost_core::receipt::{DeliveryReceipt, RowDigest, SchemaRefs};
 use tailpost_core::report::shell::quote_for_shell;
@@ -17,6 +16,9 @@ use tailpost_core::report::{Failure, log_failure};
 use tailpost_stores::delivered::DeliveryNote;
 use tailpost_stores::state_files::StateFileKind;
 use tokio::sync::mpsc;
+
+use super::kept::run_blocking;
+use super::unmarked_rows::{RowsNotMarkedDelivered, UnnotedRow};
 
 #[derive(Debug, thiserror::Error, Failure)]
 #[error("cannot use `{path}`, the list of the rows that replays have sent")]

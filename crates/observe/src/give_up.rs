@@ -1,8 +1,9 @@
 //! `POST /pipelines/NAME/give-up`: an operator turns one waiting event into a dead letter.
 
+use std::time::Duration;
+
 use axum::http::StatusCode;
 use serde::{Deserialize, Serialize};
-use std::time::Duration;
 use tailpost_core::report::Failure;
 use tailpost_core::status::{GiveUpRefusal, PipelineStatus, State};
 use tokio::time::{Instant, timeout_at};

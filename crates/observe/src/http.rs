@@ -1,5 +1,18 @@
 //! The HTTP endpoints: the page at `/`, `/status`, `/metrics`, `/healthz`, `/readyz`, and the operator's requests.
 
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use axum::extract::{ConnectInfo, Path, RawQuery, State as Shared};
+use axum::http::{HeaderMap, StatusCode, header};
+use axum::response::{Html, IntoResponse, Response};
+use axum::routing::{get, post};
+use axum::{Extension, Json, Router};
+use serde::{Deserialize, Serialize};
+use tokio::net::TcpListener;
+use tokio::sync::{mpsc, oneshot, watch};
+use tokio_util::sync::CancellationToken;
+
 use super::control::ReaderRights;
 pub use super::control::{ControlAccess, REQUEST_HEADER};
 use super::give_up::{self, GiveUp};
@@ -10,17 +23,6 @@ use super::pipeline_registry::{PipelineRegistry, ReloadResponder};
 pub use super::port::listen;
 use super::ready::ReadinessLimits;
 use super::report::{PipelineReport, Report};
-use axum::extract::{ConnectInfo, Path, RawQuery, State as Shared};
-use axum::http::{HeaderMap, StatusCode, header};
-use axum::response::{Html, IntoResponse, Response};
-use axum::routing::{get, post};
-use axum::{Extension, Json, Router};
-use serde::{Deserialize, Serialize};
-use std::net::SocketAddr;
-use std::sync::Arc;
-use tokio::net::TcpListener;
-use tokio::sync::{mpsc, oneshot, watch};
-use tokio_util::sync::CancellationToken;
 
 /// The pipelines and settings that the HTTP endpoints use.
 #[derive(Debug)]

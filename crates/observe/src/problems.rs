@@ -1,7 +1,7 @@
 //! Lists what is wrong with a pipeline. The status has one failure in several fields, and this list has it once.
 
 use serde::{Deserialize, Serialize};
-use tailpost_core::report::{Diagnosis, diagnosis};
+use tailpost_core::report::{Diagnosis, Failure, diagnosis};
 use tailpost_core::status::{PipelinePart, State};
 
 use crate::report::PipelineReport;
@@ -35,8 +35,10 @@ impl Problem {
     pub(crate) fn keeps_from_being_ready(&self) -> bool {
         matches!(self.kind, ProblemKind::NotReady | ProblemKind::NotCaptured)
     }
+}
 
-    pub(crate) fn diagnosis(&self) -> Diagnosis {
+impl Failure for Problem {
+    fn diagnosis(&self) -> Diagnosis {
         Diagnosis::from(self.cause.clone()).with_remedies(&self.remedy)
     }
 }

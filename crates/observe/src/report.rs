@@ -651,7 +651,8 @@ pub(super) mod tests {
             let found = one.pointer(pointer).map(ToString::to_string);
             assert_eq!(found.as_deref(), Some(expected), "{pointer} in {one:#}");
         }
-        assert_eq!(serde_json::from_value::<Report>(json).unwrap(), report);
+        let read: Report = serde_json::from_value(json.clone()).unwrap();
+        assert_eq!(serde_json::to_value(read).unwrap(), json);
     }
 
     #[test]

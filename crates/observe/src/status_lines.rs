@@ -1,13 +1,15 @@
 //! The status lines that an operator sees for a pipeline. The terminal and the web page show the same lines.
 
-use super::problems::{Problem, ProblemKind};
-use super::report::{BackfillReport, PipelineReport, SinkReport, SinkRetryReport};
-use jiff::Timestamp;
 use std::collections::BTreeMap;
 use std::time::Duration;
+
+use jiff::Timestamp;
 use tailpost_core::report::plural::count_of;
 use tailpost_core::report::{Diagnosis, Failure};
 use tailpost_core::status::{DEV_WARNING, OldestEvent, PipelinePart, RetainedLog, State};
+
+use super::problems::{Problem, ProblemKind};
+use super::report::{BackfillReport, PipelineReport, SinkReport, SinkRetryReport};
 
 /// The subject of a status line.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -443,6 +445,7 @@ pub(super) fn format_size(bytes: u64) -> String {
 mod tests {
     use std::sync::Arc;
     use std::time::UNIX_EPOCH;
+
     use tailpost_core::status::{SinkRetry, SourceStatus};
 
     use super::*;

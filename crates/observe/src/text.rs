@@ -1,11 +1,13 @@
 //! Formats a status report as text for a terminal.
 
+use std::fmt::Write as _;
+
+use tailpost_core::status::State;
+use tailpost_core::status::group_view::GroupView;
+
 use super::page::health::is_pipeline_stuck;
 use super::report::{PipelineReport, Report};
 use super::status_lines::{describe_state_and_age, status_detail_lines};
-use std::fmt::Write as _;
-use tailpost_core::status::State;
-use tailpost_core::status::group_view::GroupView;
 
 /// Width of the label column, in characters.
 const WIDTH: usize = 18;
@@ -83,12 +85,12 @@ mod tests {
         let report = Report::from_pipelines([&*eventful()], &ReadinessLimits::default());
         let text = render(&report, |headline, _| headline.to_owned());
         for line in [
-            "  ready               no: waiting: connect to <PostgreSQL> & fail",
+            "  ready               no: answers 500; connect to <PostgreSQL> & fail",
             "  next retry          attempt 2 of the source in ",
             "  published           12, ",
-            "  pending             32.0 KiB of log; events read and waiting: 3",
+            "  pending             32.0 KiB of log; 0 read and waiting to be sent",
             "  claimed             3 in flight; with the sink: 2, 900 B",
-            "  dead                2 (poison_message 2)",
+            "  dead                2 (poison_message 2) since the process started",
             "  skipped             3 (foreign_prefix 3)",
             "  lag                 28.0 KiB of log; oldest event in flight: ",
             "  acked               0/2000",
@@ -102,5 +104,19 @@ mod tests {
         }
         assert!(text.starts_with("orders: waiting since "), "{text}");
         assert_eq!(render(&Report::default(), |_, _| String::new()), "no pipelines\n");
+    }
+
+    #[test]
+    fn the_report_of_an_older_version_shows_its_reason_whole() {
+        let line = "waiting: no broker. Remedy: start it";
+        let json = serde_json::json!({"version": "0.2.0", "pipelines": [{
+            "source": {"state": "waiting", "reason": "no broker. Remedy: start it"},
+            "not_ready_because": line,
+            "not_ready": [{"part": "sink", "reason": line}],
+        }]});
+        let text = render(&serde_json::from_value(json).unwrap(), |headline, _| {
+            headline.to_owned()
+        });
+        assert_eq!(text.matches(line).count(), 1, "{text}");
     }
 }

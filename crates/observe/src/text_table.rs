@@ -1,11 +1,12 @@
 //! The cells of a table with one line for each pipeline.
 
+use tailpost_core::report::finding::FindingLevel;
+use tailpost_core::status::DEV_WARNING;
+
 use super::page::health::is_pipeline_stuck;
 use super::problems::ProblemKind;
 use super::report::PipelineReport;
 use super::status_lines::{StatusSeverity, format_age, format_size, status_severity};
-use tailpost_core::report::finding::FindingLevel;
-use tailpost_core::status::DEV_WARNING;
 
 pub const HEADINGS: [&str; 7] = ["PIPELINE", "STATE", "FOR", "PUBLISHED", "DEAD", "LAG", "PROBLEM"];
 pub const STATE_COLUMN: usize = 1;

@@ -1,9 +1,9 @@
 //! `tailpost run --dev`: sends to the file's real targets, but reads as a temporary reader does, and stores nothing.
 
-use super::isolation::{pipeline_without_side_effects, unique_reader_name};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
+
 use tailpost_config::{BackoffConfig, Pipeline, ProcessorConfig, SchemaRegistration};
 use tailpost_core::acks::Acks;
 use tailpost_core::report::Failure;
@@ -22,6 +22,8 @@ use tailpost_stores::earlier_runs::{PipelinePresence, StateFileKind};
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tracing::Instrument;
+
+use super::isolation::{pipeline_without_side_effects, unique_reader_name};
 
 /// Somebody waits for the first event, and the servers are near.
 const QUICK_RESTART: BackoffConfig = BackoffConfig {

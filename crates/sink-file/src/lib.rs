@@ -217,9 +217,6 @@ mod tests {
     fn a_path_in_a_missing_folder_is_a_permanent_error() {
         let error = FileLineWriter::open(Path::new("/nowhere/events.jsonl")).unwrap_err();
         assert!(!error.is_transient());
-        assert_eq!(
-            error.diagnosis().line(),
-            "cannot open `/nowhere/events.jsonl` to append lines"
-        );
+        assert_eq!(error.to_string(), "cannot open `/nowhere/events.jsonl` to append lines");
     }
 }

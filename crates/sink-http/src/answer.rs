@@ -146,17 +146,17 @@ mod tests {
         ));
         assert!(matches!(verdict(401, &[], b""), DeliveryVerdict::Forbidden { .. }));
         let refused = |status, headers: &[_], body: &[u8]| match verdict(status, headers, body) {
-            DeliveryVerdict::Refused { why, said, .. } => (why, said),
+            DeliveryVerdict::Refused { why, said, .. } => (why.line(), said),
             other => panic!("{other:?}"),
         };
         let why =
             "http://h answers 400: the event is refused, because this status is neither in `success` nor in `retry_on`";
         assert_eq!(
             refused(400, &[], b"no\nsuch field"),
-            (why.into(), "no such field".to_owned())
+            (why.to_owned(), "no such field".to_owned())
         );
         let (why, said) = refused(302, &[(LOCATION, "https://h/x")], b"");
-        assert!(why.line().contains("redirects are not followed"), "{why:?}");
+        assert!(why.contains("redirects are not followed"), "{why:?}");
         assert_eq!(said, "location: https://h/x");
     }
 

@@ -1,9 +1,10 @@
 //! The sink's HTTP clients. They change when the certificate files do.
 
-use reqwest::Client;
-use rustls::ClientConfig;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
+
+use reqwest::Client;
+use rustls::ClientConfig;
 use tailpost_clients::certificate_renewal::CertificateFileStamps;
 use tailpost_clients::http::HttpClientError;
 use tailpost_clients::{http, tls};

@@ -11,12 +11,13 @@ mod evidence;
 mod request;
 mod target;
 
+use std::sync::Arc;
+use std::time::Duration;
+
 use answer::StatusCodeRules;
 use client::TlsReloadingHttpClient;
 use evidence::TargetEvidence;
 use request::HttpRequestFactory;
-use std::sync::Arc;
-use std::time::Duration;
 use tailpost_clients::http;
 use tailpost_clients::http::HttpClientError;
 use tailpost_config as config;

@@ -1,8 +1,8 @@
 //! Writes dead letters to an SQLite file or a shared store.
 
-use super::writer_thread::BlockingWriter;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
+
 use tailpost_config::SharedStorage;
 use tailpost_core::dead_letter::DeadLetter;
 use tailpost_core::delivery::DeliveryError;
@@ -11,6 +11,8 @@ use tailpost_stores::dead_letters::{
     DeadLetterLocation, DeadLetterStore, DeadLetterStoreError, SharedDeadLetters, StoredDeadLetter,
 };
 use tailpost_stores::shared::DedicatedRuntime;
+
+use super::writer_thread::BlockingWriter;
 
 /// An older connection is replaced, because a firewall may have dropped it in silence.
 const MAX_IDLE: Duration = Duration::from_secs(30);

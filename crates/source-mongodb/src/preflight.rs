@@ -1,12 +1,5 @@
 //! The facts about MongoDB for `tailpost check` and `tailpost remove`.
 
-use super::collections::compare_with_selection;
-use super::error::KEEP_OPLOG;
-use super::oplog::{HiddenOplog, OplogExtent};
-use super::server::MongodbServer;
-use super::start::{OplogStart, ServerFacts};
-use super::{DocumentDecoder, MongodbError, reject_foreign_checkpoint};
-use crate::MongodbSource;
 use bson::doc;
 use tailpost_backfill::check_halt;
 use tailpost_config::syntax::quantity::format_duration;
@@ -17,6 +10,14 @@ use tailpost_core::report::{Diagnosis, Failure, diagnosis};
 use tailpost_source::contract::{DatabaseLeftovers, OwnershipEvidence};
 use tailpost_source::{PipelineIdentity, PositionOrTraces, RecoveryOverride, SourceError};
 use tailpost_stores::checkpoints::lock::CheckpointLock;
+
+use super::collections::compare_with_selection;
+use super::error::KEEP_OPLOG;
+use super::oplog::{HiddenOplog, OplogExtent};
+use super::server::MongodbServer;
+use super::start::{OplogStart, ServerFacts};
+use super::{DocumentDecoder, MongodbError, reject_foreign_checkpoint};
+use crate::MongodbSource;
 
 const OPLOG: &str = "oplog";
 

@@ -292,8 +292,9 @@ pub enum PostgresError {
          until a primary of the DSN answers"
     )]
     #[remedy(
-        "if that primary has the slot too, run SELECT pg_drop_replication_slot('{slot}') on the standby. To read a \
-         slot that was made on a standby, add target_session_attrs=standby to the DSN"
+        "make the primary reachable; if it lacks the slot, tailpost reports a gap. If it has the slot too, run SELECT \
+         pg_drop_replication_slot('{slot}') on the standby. To read a slot that was made on a standby, add \
+         target_session_attrs=standby to the DSN"
     )]
     SlotOfFormerPrimary { slot: String, address: String },
     #[error(

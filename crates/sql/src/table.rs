@@ -1,6 +1,7 @@
 //! The description of a table whose rows are read by queries.
 
 use std::sync::Arc;
+
 use tailpost_backfill::inserted::identity_of_key;
 use tailpost_config::TableFields;
 use tailpost_config::pipeline::find_column;

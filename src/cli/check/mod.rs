@@ -6,16 +6,12 @@ mod row_dry_run;
 mod schemas;
 mod shared_ids;
 
-use self::report::CheckReport;
-use self::row_dry_run::{ExampleRecord, SampleRowDryRun};
-use super::shared::group_options::{self, GroupArguments};
-use super::shared::new_file::DRAFT_LINE;
-use super::shared::pipeline_choice::PipelineListArguments;
-use clap::Args;
 use std::path::Path;
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
+
+use clap::Args;
 use tailpost_clients::kafka;
 use tailpost_config as config;
 use tailpost_core::event::UnreadableReason;
@@ -30,6 +26,12 @@ use tailpost_source::{PipelineIdentity, PositionOrTraces};
 use tailpost_stores::earlier_runs::EarlierRunSearch;
 use tailpost_stores::{audit, checkpoints, dead_letters, delivered, sequences, shared};
 use tokio::time::timeout;
+
+use self::report::CheckReport;
+use self::row_dry_run::{ExampleRecord, SampleRowDryRun};
+use super::shared::group_options::{self, GroupArguments};
+use super::shared::new_file::DRAFT_LINE;
+use super::shared::pipeline_choice::PipelineListArguments;
 
 /// How long `check` waits for a checkpoint on a server.
 const CHECKPOINT_TIMEOUT: Duration = Duration::from_secs(10);

@@ -1,12 +1,9 @@
 //! Prints the findings of `tailpost check`, as lines or as one JSON document.
 
-use super::row_dry_run::ExampleRecord;
-use crate::cli::shared::output::{
-    colour_by_level, escape_control_chars, print_and_report_write_error, stdout_shows_colours,
-};
+use std::collections::BTreeMap;
+
 use serde::Serialize;
 use serde_json::value::RawValue;
-use std::collections::BTreeMap;
 use tailpost_config::LoadedPipeline;
 use tailpost_core::record::Record;
 use tailpost_core::record::encoded::RecordPart;
@@ -14,6 +11,11 @@ use tailpost_core::report::CauseAndRemedy;
 use tailpost_core::report::finding::{Finding, FindingLevel};
 use tailpost_core::report::plural::count_of;
 use tailpost_sink::json_line;
+
+use super::row_dry_run::ExampleRecord;
+use crate::cli::shared::output::{
+    colour_by_level, escape_control_chars, print_and_report_write_error, stdout_shows_colours,
+};
 
 pub(super) struct CheckReport {
     is_json: bool,

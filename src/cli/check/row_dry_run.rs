@@ -1,8 +1,7 @@
 //! Sends the newest rows of the selected tables through the pipeline's processors. No record reaches a sink.
 
-use super::schemas::ReadOnlySchemaFetcher;
-use super::shared_ids::{CountedOutbox, find_shared_ids};
 use std::collections::{BTreeMap, BTreeSet};
+
 use tailpost_backfill::RowSampler;
 use tailpost_backfill::sample::{RowChoice, SampledRows, TableSample, WantedRows};
 use tailpost_clients::schema_registry::{RegistryError, SchemaRequest};
@@ -18,6 +17,9 @@ use tailpost_core::row::{ColumnKind, Table};
 use tailpost_factories::sources;
 use tailpost_processors::{ProcessError, ProcessorChain};
 use tailpost_readers::schemas::{ProcessedEvent, process_to_end};
+
+use super::schemas::ReadOnlySchemaFetcher;
+use super::shared_ids::{CountedOutbox, find_shared_ids};
 
 const SUBJECT: &str = "rows";
 /// A wildcard can select thousands of tables.

@@ -15,11 +15,12 @@ mod relay;
 mod steps;
 mod wait;
 
+use std::process::ExitCode;
+
 use clap::Args;
 use database::DemoDatabase;
 use error::DemoError;
 use printer::DemoPrinter;
-use std::process::ExitCode;
 use steps::DemoResources;
 use tailpost_core::report::Failure;
 use tokio::signal::unix::{SignalKind, signal};

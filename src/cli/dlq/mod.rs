@@ -15,21 +15,23 @@ mod replay;
 mod sender;
 mod stats;
 
-use super::shared::pipeline_choice::OnePipelineArguments;
+use std::io::{self, Write};
+use std::process::ExitCode;
+
 use clap::{Args, Subcommand};
 use error::DlqError;
 use filter::DlqFilterArguments;
 use letter_store::{LetterContent, OpenedDeadLetters};
 use purge::PurgeArguments;
 use replay::DlqReplayArguments;
-use std::io::{self, Write};
-use std::process::ExitCode;
 use tailpost_config::Pipeline;
 use tailpost_core::report::Failure;
 use tailpost_observe::logs;
 use tailpost_observe::logs::LogFormat;
 use tailpost_stores::dead_letters::{DeadLetterId, given_up};
 use tailpost_stores::state_files::StateFileKind;
+
+use super::shared::pipeline_choice::OnePipelineArguments;
 
 #[derive(Debug, Args)]
 pub(super) struct DlqArguments {

@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 use std::time::Duration;
+
 use tailpost_clients::schema_registry::{RegistryAnswer, SchemaFetcher, SchemaRequest};
 use tailpost_config::Pipeline;
 use tailpost_core::record::Record;
@@ -138,9 +139,10 @@ pub(super) async fn fetch_schema(
 
 #[cfg(test)]
 mod tests {
+    use tailpost_core::dead_letter::dead_letter_headers as names;
+
     use super::super::replay::tests::letter;
     use super::*;
-    use tailpost_core::dead_letter::dead_letter_headers as names;
 
     #[test]
     fn a_dead_letter_without_content_or_target_yields_no_record_to_replay() {

@@ -1,9 +1,10 @@
 //! Reads the rows and the records from which `init` learns. It writes nothing to Kafka, and joins no group.
 
-use jiff::Timestamp;
 use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
+
+use jiff::Timestamp;
 use tailpost_config::{KafkaConfig, Pipeline};
 use tailpost_core::event::ChangeEvent;
 use tailpost_core::position::{EventPosition, RowIdentity};

@@ -20,16 +20,15 @@ mod topic;
 mod variable;
 mod warnings;
 
-use super::shared::new_file::{DRAFT_LINE, write_new_file};
-use super::shared::output::print_and_return_exit_code;
+use std::path::PathBuf;
+use std::process::ExitCode;
+
 use clap::Args;
 use clap::builder::PossibleValuesParser;
 use dialogue::UserDialogue;
 use error::InitError;
 use evidence::TopicEvidence;
 use file::PipelineFileDraft;
-use std::path::PathBuf;
-use std::process::ExitCode;
 use switch::{PolledOutbox, PollerSwitch};
 use table_choice::TableChoice;
 use tailpost_config::dsn::DatabaseDsn;
@@ -44,6 +43,9 @@ use tailpost_source::contract::DatabaseDiscovery;
 use tailpost_source::discovery::{FoundTable, NewOutbox, OutboxPlan, ServerSetup};
 use target::{SinkTarget, SinkType};
 use variable::SecretVariable;
+
+use super::shared::new_file::{DRAFT_LINE, write_new_file};
+use super::shared::output::print_and_return_exit_code;
 
 pub(super) const EXAMPLE: &str = "Example:\n  tailpost init \"$POSTGRES_DSN\" --to kafka://localhost:9092 --sql \
     setup.sql > orders.yaml\n\nExit codes: 0 the file was written; 1 an answer or a privilege is missing, or the database cannot be \

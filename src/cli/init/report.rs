@@ -1,16 +1,18 @@
 //! Prints the notes, the administrator's SQL and the next steps on stderr, and builds the document of `--json`.
 
+use std::fs::{self, File};
+use std::io::{self, Read};
+use std::path::Path;
+
+use serde_json::{Value, json};
+use tailpost_core::report::Diagnosis;
+use tailpost_core::report::shell::quote_for_shell;
+use tailpost_source::discovery::{FirstStart, ServerSetup};
+
 use super::dialogue::{UserDialogue, blank_out_control_chars};
 use super::error::InitError;
 use super::file::PipelineFileDraft;
 use super::target::SinkType;
-use serde_json::{Value, json};
-use std::fs::{self, File};
-use std::io::{self, Read};
-use std::path::Path;
-use tailpost_core::report::Diagnosis;
-use tailpost_core::report::shell::quote_for_shell;
-use tailpost_source::discovery::{FirstStart, ServerSetup};
 
 /// The beginning of the SQL. Only a file that begins with it is overwritten.
 const ORIGIN: &str = "-- From `tailpost init`.";

@@ -1,10 +1,9 @@
 //! Reads and replaces a pipeline's checkpoint for the `tailpost position` commands.
 
-use super::error::PositionError;
-use super::{CheckpointArguments, StoreKind};
 use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+
 use tailpost_config::{CheckpointTopic, Pipeline};
 use tailpost_core::position::Position;
 use tailpost_core::report::{Diagnosis, Failure};
@@ -12,6 +11,9 @@ use tailpost_stores::checkpoints::file::FileStore;
 use tailpost_stores::checkpoints::kafka::WrittenBy;
 use tailpost_stores::checkpoints::{CheckpointError, CheckpointLocation, CheckpointOwner, CheckpointStore, Document};
 use tailpost_stores::state_files::StateFileKind;
+
+use super::error::PositionError;
+use super::{CheckpointArguments, StoreKind};
 
 /// A pipeline and the checkpoint store to use: the store in the pipeline file, unless `--store` names another.
 pub(super) struct PipelineCheckpoint<'p> {

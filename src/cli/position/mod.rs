@@ -9,18 +9,16 @@ mod error;
 mod set;
 mod show;
 
-use super::shared::new_file::write_new_file;
-use super::shared::output;
-use super::shared::pipeline_choice::OnePipelineArguments;
-use checkpoint_store::{CheckpointChange, PipelineCheckpoint, SavedCheckpoint};
-use clap::{Args, Subcommand, ValueEnum};
-use error::PositionError;
-use set::PositionSetArguments;
 use std::fmt::Display;
 use std::fs::File;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
+
+use checkpoint_store::{CheckpointChange, PipelineCheckpoint, SavedCheckpoint};
+use clap::{Args, Subcommand, ValueEnum};
+use error::PositionError;
+use set::PositionSetArguments;
 use tailpost_config::Pipeline;
 use tailpost_core::position::Position;
 use tailpost_core::report::Failure;
@@ -29,6 +27,10 @@ use tailpost_observe::logs;
 use tailpost_observe::logs::LogFormat;
 use tailpost_stores::checkpoints::file::FileStore;
 use tailpost_stores::checkpoints::{CheckpointError, CheckpointLocation, Document};
+
+use super::shared::new_file::write_new_file;
+use super::shared::output;
+use super::shared::pipeline_choice::OnePipelineArguments;
 
 /// The size limit for an imported checkpoint. A typical one has a few hundred bytes, or some kilobytes with a large
 /// GTID set.

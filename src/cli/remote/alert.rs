@@ -1,15 +1,13 @@
 //! `tailpost alert check`: compares a running process's status with limits and reports alerts, for cron and CI.
 
-use super::client::{self, ClientError, ServerArguments, TailpostApiClient};
-use crate::cli::shared::output;
-use crate::cli::shared::pipeline_choice::RunningPipelineArguments;
+use std::path::PathBuf;
+use std::process::ExitCode;
+use std::time::Duration;
+
 use clap::{Args, Subcommand};
 use reqwest::Url;
 use secrecy::{ExposeSecret, SecretString};
 use serde_json::json;
-use std::path::PathBuf;
-use std::process::ExitCode;
-use std::time::Duration;
 use tailpost_config::alerts::limits::{AlertLimit, AlertOverrides};
 use tailpost_config::syntax::quantity;
 use tailpost_config::syntax::quantity::{parse_duration, parse_size};
@@ -18,6 +16,10 @@ use tailpost_config::{AlertFile, ProcessEnvironment, load_alerts};
 use tailpost_core::report::Failure;
 use tailpost_observe::alerts;
 use tailpost_observe::alerts::{Alert, AlertKind, AlertThresholds};
+
+use super::client::{self, ClientError, ServerArguments, TailpostApiClient};
+use crate::cli::shared::output;
+use crate::cli::shared::pipeline_choice::RunningPipelineArguments;
 
 /// The exit code when there are alerts and `--fail-on-alert` is given.
 const ALERTS: u8 = 3;
@@ -234,8 +236,9 @@ async fn post_alerts(url: Url, alerts: &[Alert]) -> Result<(), AlertWebhookError
 
 #[cfg(test)]
 mod tests {
-    use clap::Parser;
     use std::path::Path;
+
+    use clap::Parser;
 
     use super::*;
 

@@ -1,11 +1,10 @@
 //! `tailpost give-up`: turns one waiting event of a pipeline into a dead letter.
 
-use std::error::Error;
 use std::process::ExitCode;
 
 use clap::Args;
 use serde_json::json;
-use tailpost_core::report::error_text::error_chain;
+use tailpost_core::report::Failure;
 use tailpost_observe::give_up::{GiveUp, GivenUp};
 use tailpost_observe::logs::{self, LogFormat};
 
@@ -86,10 +85,10 @@ impl GiveUpArguments {
         })
     }
 
-    fn print_give_up_result(&self, pipeline: &str, result: &Result<Vec<GivenUp>, impl Error + 'static>) -> ExitCode {
+    fn print_give_up_result(&self, pipeline: &str, result: &Result<Vec<GivenUp>, impl Failure>) -> ExitCode {
         match result {
             Err(error) => {
-                complain!("error: {}", error_chain(error));
+                complain!("error: {}", error.diagnosis().line());
                 return ExitCode::from(crate::cli::FAILURE);
             }
             Ok(given_up) if self.json => output::print_json(&json!({"pipeline": pipeline, "given_up": given_up})),

@@ -1,12 +1,14 @@
 //! `tailpost pause` and `tailpost resume`: pause and resume the pipelines of a running process.
 
+use std::process::ExitCode;
+
+use clap::Args;
+use serde_json::json;
+use tailpost_core::report::Failure;
+
 use super::client::{self, ClientError, ServerArguments, TailpostApiClient, TokenArgument};
 use crate::cli::shared::output;
 use crate::cli::shared::pipeline_choice::RunningPipelineArguments;
-use clap::Args;
-use serde_json::json;
-use std::process::ExitCode;
-use tailpost_core::report::Failure;
 
 #[derive(Debug, Args)]
 pub(crate) struct PauseArguments {

@@ -1,11 +1,13 @@
 //! `tailpost reload`: does what SIGHUP does, for an image without a shell.
 
-use super::client::{self, ServerArguments, TailpostApiClient, TokenArgument};
-use crate::cli::shared::output;
+use std::process::ExitCode;
+
 use clap::Args;
 use serde_json::json;
-use std::process::ExitCode;
 use tailpost_core::report::Failure;
+
+use super::client::{self, ServerArguments, TailpostApiClient, TokenArgument};
+use crate::cli::shared::output;
 
 #[derive(Debug, Args)]
 pub(crate) struct ReloadArguments {

@@ -1,17 +1,19 @@
 //! `tailpost status`: shows the state of the pipelines in a running process.
 
-use super::client::{self, ServerArguments, TailpostApiClient};
-use crate::cli::shared::output;
-use crate::cli::shared::pipeline_choice::RunningPipelineArguments;
-use clap::Args;
-use secrecy::SecretString;
 use std::io::{self, IsTerminal as _};
 use std::process::ExitCode;
+
+use clap::Args;
+use secrecy::SecretString;
 use tailpost_clients::kafka::group::GroupName;
 use tailpost_core::report::Failure;
 use tailpost_observe::report::{PipelineReport, Report};
 use tailpost_observe::text;
 use tailpost_observe::text_table::{HEADINGS, PROBLEM_COLUMN, STATE_COLUMN, health_level, pipeline_table_row};
+
+use super::client::{self, ServerArguments, TailpostApiClient};
+use crate::cli::shared::output;
+use crate::cli::shared::pipeline_choice::RunningPipelineArguments;
 
 #[derive(Debug, Args)]
 pub(crate) struct StatusArguments {

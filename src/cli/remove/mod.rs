@@ -4,9 +4,10 @@ mod obstacle;
 mod plan;
 mod report;
 
+use std::process::ExitCode;
+
 use clap::Args;
 use plan::RemovalPlan;
-use std::process::ExitCode;
 use tailpost_clients::kafka::group::GroupName;
 use tailpost_core::report::Failure;
 use tailpost_observe::logs::{self, LogFormat};

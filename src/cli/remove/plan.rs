@@ -3,12 +3,10 @@
 //! The slot goes first, because the server refuses that if a reader has come meanwhile. The checkpoint goes last, because
 //! it proves whose the other things are: a removal that fails half-way can be repeated.
 
-use super::RemoveArguments;
-use super::obstacle::RemovalObstacle;
-use crate::cli::shared::pipeline_choice::pipeline_file_of_last_run;
-use jiff::Timestamp;
 use std::collections::BTreeMap;
 use std::path::Path;
+
+use jiff::Timestamp;
 use tailpost_cleanup::KeptRowSet;
 use tailpost_clients::kafka::group::leftovers::ControlTopic;
 use tailpost_config as config;
@@ -36,6 +34,10 @@ use tailpost_stores::state_files::StateFileKind;
 use tokio::task::block_in_place;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
+
+use super::RemoveArguments;
+use super::obstacle::RemovalObstacle;
+use crate::cli::shared::pipeline_choice::pipeline_file_of_last_run;
 
 /// The search for waiting events ends at this number.
 const MAX_COUNTED_EVENTS: usize = 10_000;

@@ -3,16 +3,12 @@
 mod evidence;
 mod verdict;
 
-use super::shared::coverage_gaps::{CommandVerbForms, RangeCoverageGaps};
-use super::shared::event_selection::{EventSelection, ReplayFrom};
-use super::shared::pipeline_choice::{OnePipelineArguments, narrow_pipeline_to_sink};
-use super::shared::progress::ProgressBar;
-use super::shared::signals::stop_on_signals;
-use clap::Args;
-use evidence::ReplayEvidence;
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
+
+use clap::Args;
+use evidence::ReplayEvidence;
 use tailpost_cleanup::{CleanupContext, KeptRowSet, ReplayedRowsError};
 use tailpost_config::syntax::url::{PORT_AS_HOST, host_is_port_number};
 use tailpost_config::{LoadedPipeline, Pipeline, SinkConfig};
@@ -39,6 +35,12 @@ use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 use verdict::ReplaySummary;
+
+use super::shared::coverage_gaps::{CommandVerbForms, RangeCoverageGaps};
+use super::shared::event_selection::{EventSelection, ReplayFrom};
+use super::shared::pipeline_choice::{OnePipelineArguments, narrow_pipeline_to_sink};
+use super::shared::progress::ProgressBar;
+use super::shared::signals::stop_on_signals;
 
 const WORDS: CommandVerbForms = CommandVerbForms {
     verb: "replay",

@@ -1,11 +1,8 @@
 //! The pipelines of one process: starts them, replaces those whose files have changed, and follows the assignments
 //! of its group.
 
-use super::abandoned_slots::{SourcesByPipeline, watch_for_abandoned_slots};
-use super::reload_watcher::ReloadedFiles;
-use super::restarts::RestartPlan;
-use crate::cli::shared::group_options;
 use std::sync::Arc;
+
 use tailpost_clients::kafka::group::GroupChannels;
 use tailpost_clients::otlp::{DispatchLogExporters, OtlpError, TraceExporter};
 use tailpost_config::{CommitPolicy, LoadedPipeline};
@@ -24,6 +21,11 @@ use tokio::task::{self, JoinError, JoinSet};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
+
+use super::abandoned_slots::{SourcesByPipeline, watch_for_abandoned_slots};
+use super::reload_watcher::ReloadedFiles;
+use super::restarts::RestartPlan;
+use crate::cli::shared::group_options;
 
 /// The dead-letter limit and the exporters, which each pipeline's status gets from the command line.
 pub(super) struct MonitoringSettings {

@@ -6,13 +6,11 @@
 mod past;
 mod rehearsal;
 
-use super::shared::event_selection::EventSelection;
-use super::shared::output::{escape_control_chars, print};
-use super::shared::pipeline_choice::{OnePipelineArguments, narrow_pipeline_to_sink};
-use clap::Args;
-use rehearsal::RehearsalArguments;
 use std::io;
 use std::process::ExitCode;
+
+use clap::Args;
+use rehearsal::RehearsalArguments;
 use tailpost_config::{LoadedPipeline, Pipeline};
 use tailpost_core::delivery::DeliveryError;
 use tailpost_core::report::Failure;
@@ -22,6 +20,10 @@ use tailpost_readers::scan::ScanError;
 use tailpost_source::SourceError;
 use tailpost_stores::checkpoints::CheckpointError;
 use tailpost_stores::dead_letters::access::DeadLetterAccessError;
+
+use super::shared::event_selection::EventSelection;
+use super::shared::output::{escape_control_chars, print};
+use super::shared::pipeline_choice::{OnePipelineArguments, narrow_pipeline_to_sink};
 
 pub(super) const EXAMPLE: &str = "Example:\n  tailpost verify orders.yaml --since 2h --where aggregate_id=42\n  tailpost \
     verify orders.yaml --follow --for 10m\n\nExit codes: 0 all events have arrived; 1 events are missing or wrong; 2 the \

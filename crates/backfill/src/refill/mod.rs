@@ -12,7 +12,6 @@ pub(crate) mod preflight;
 pub mod risks;
 pub mod survey;
 
-use crate::Rows;
 use decision::{GapFacts, RefillDecision};
 use survey::{PipelinePast, RefillSurvey};
 use tailpost_config::Pipeline;
@@ -21,6 +20,8 @@ use tailpost_core::report::plural::count_of;
 use tailpost_core::report::{Diagnosis, Failure, RecoveryAction, diagnosis, log_failure};
 use tailpost_source::error::{GapKind, RemedyKind};
 use tailpost_source::{PipelineIdentity, SourceError, TableError};
+
+use crate::Rows;
 
 /// A halt names no more risks than this.
 const MAX_NAMED_RISKS: usize = 5;

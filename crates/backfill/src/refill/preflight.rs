@@ -1,14 +1,15 @@
 //! The lines of `tailpost check` about a refill.
 
-use super::risks::{RowsToRefill, risks_about_pipeline};
-use super::survey::{PipelinePast, RefillOutlook};
-use super::{BeforeHalt, RefillDecision, explain_obstacle, gather_facts, offer_refill};
-use crate::Rows;
 use tailpost_config::Pipeline;
 use tailpost_core::position::Position;
 use tailpost_core::report::finding::Finding;
 use tailpost_core::report::{Diagnosis, Failure, RecoveryAction, diagnosis};
 use tailpost_source::{PipelineIdentity, PositionOrTraces, SourceError};
+
+use super::risks::{RowsToRefill, risks_about_pipeline};
+use super::survey::{PipelinePast, RefillOutlook};
+use super::{BeforeHalt, RefillDecision, explain_obstacle, gather_facts, offer_refill};
+use crate::Rows;
 
 const REFILL: &str = "refill";
 

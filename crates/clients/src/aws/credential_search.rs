@@ -1,18 +1,20 @@
 //! Finds the profile and the region where the AWS tools find them, and keeps the credentials until they must be renewed.
 
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use reqsign_aws_v4::{Credential, IMDSv2RegionProvider, Profile, SharedConfig};
+use reqsign_core::Context;
+use reqwest::{Client, Url};
+use tailpost_config::{AwsIdentity, TlsSettings};
+use tailpost_core::delivery::DeliveryError;
+use tailpost_core::report::{Failure, diagnosis};
+use tokio::sync::Semaphore;
+
 use super::endpoint::{self, env_or_profile_setting};
 use super::sources::CredentialSources;
 use crate::credential_context::{CredentialHttpClient, offline_credential_context};
 use crate::http as http_client;
 use crate::http::HttpClientError;
-use reqsign_aws_v4::{Credential, IMDSv2RegionProvider, Profile, SharedConfig};
-use reqsign_core::Context;
-use reqwest::{Client, Url};
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
-use tailpost_config::{AwsIdentity, TlsSettings};
-use tailpost_core::delivery::DeliveryError;
-use tailpost_core::report::{Failure, diagnosis};
-use tokio::sync::Semaphore;
 
 /// Temporary credentials are renewed this long before their end, or when half of their life is over.
 const RENEWAL_MARGIN: Duration = Duration::from_secs(600);

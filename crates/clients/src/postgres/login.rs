@@ -1,5 +1,20 @@
 //! Opens a connection and logs in. Ordinary and replication connections share this code, so they see the same TLS and rights.
 
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::BytesMut;
+use fallible_iterator::FallibleIterator;
+use futures_util::future::BoxFuture;
+use postgres_protocol::authentication::md5_hash;
+use postgres_protocol::message::backend::{AuthenticationSaslBody, Message};
+use postgres_protocol::message::frontend;
+use rustls::ClientConfig;
+use tailpost_config::PostgresDsn;
+use tokio::time::timeout;
+use tokio_postgres::config::ChannelBinding;
+
 use super::backend::{
     BackendConnection, malformed_message_error, parse_error_response, unexpected_message_error, write_failed_error,
 };
@@ -11,19 +26,6 @@ use crate::password::PasswordError;
 use crate::scram::{PLAIN_MECHANISM, PLUS_MECHANISM, ScramChannelBinding, ScramError, ScramExchange};
 use crate::tls::{channel_binding_hash, is_tls_protocol_error};
 use crate::transport::Transport;
-use bytes::BytesMut;
-use fallible_iterator::FallibleIterator;
-use futures_util::future::BoxFuture;
-use postgres_protocol::authentication::md5_hash;
-use postgres_protocol::message::backend::{AuthenticationSaslBody, Message};
-use postgres_protocol::message::frontend;
-use rustls::ClientConfig;
-use std::io;
-use std::sync::Arc;
-use std::time::Duration;
-use tailpost_config::PostgresDsn;
-use tokio::time::timeout;
-use tokio_postgres::config::ChannelBinding;
 
 const DEFAULT_CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 

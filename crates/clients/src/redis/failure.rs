@@ -126,8 +126,9 @@ impl RedisFailure {
             && !self.is_max_clients_error()
         {
             let answer = &self.answer;
-            let text = diagnosis!("{answer}, expected settings that fit the server")
-                .with_remedy("correct the sink's `url` or other keys");
+            let text = diagnosis!("{answer}, expected settings that fit the server").with_remedy(
+                "correct the setting of the sink that this answer names, such as the database number in `url`",
+            );
             self.error = DeliveryError::refused(text);
             self.code = Some("SETTINGS".to_owned());
         }

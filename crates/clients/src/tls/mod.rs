@@ -11,6 +11,10 @@
 
 mod legacy;
 
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
 use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::{
@@ -22,9 +26,6 @@ use rustls::server::ParsedCertificate;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme};
 use sha2::{Digest, Sha256, Sha384, Sha512};
-use std::io;
-use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use tailpost_config::small_file::read_small_file;
 use tailpost_config::{QueueServers, SslMode, TlsSettings};
 use tailpost_core::delivery::DeliveryError;

@@ -86,7 +86,8 @@ impl Refutation<'_> {
         })?;
         Some(
             diagnosis!(
-                "The records have no key, but `{0}` chooses their partition, so this file loses their order",
+                "The poller's records have no key, but it chooses their partition by `{0}`. The new pipeline file \
+                 does not, so it loses their order",
                 field.path
             )
             .with_remedy(format!(

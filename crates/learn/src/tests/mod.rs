@@ -101,7 +101,7 @@ fn a_column_that_chooses_the_partition_of_records_without_a_key_is_named() {
     (history.poller.key, history.poller.hides_key) = (poller::KEYS[1], true);
     let warnings = history.learn().warnings_of_records;
     assert!(
-        warnings.contains("`aggregate_id` chooses their partition"),
+        warnings.contains("chooses their partition by `aggregate_id`"),
         "{warnings}"
     );
 }

@@ -1,10 +1,11 @@
 //! A pipeline's errors. The status has one error in several fields, and the page shows it once.
 
+use tailpost_core::status::State;
+
 use super::html::escape_with_code_spans;
 use super::{PipelineView, remedy};
 use crate::problems::add_if_new;
 use crate::status_lines::format_age;
-use tailpost_core::status::State;
 
 /// The causes of the pipeline's fault or warning, each with its remedy.
 pub(super) fn render_fault_causes(view: &PipelineView<'_>) -> String {

@@ -1,12 +1,13 @@
 //! Judges a pipeline: how urgently a person should look at it, and why.
 
+use tailpost_core::report::{Diagnosis, diagnosis};
+use tailpost_core::skip::SkipReason;
+use tailpost_core::status::{DEV_WARNING, PipelinePart, State};
+
 use crate::history::Trend;
 use crate::problems::{Problem, ProblemKind, add_if_new};
 use crate::report::PipelineReport;
 use crate::status_lines::{StatusSeverity, status_severity};
-use tailpost_core::report::{Diagnosis, diagnosis};
-use tailpost_core::skip::SkipReason;
-use tailpost_core::status::{DEV_WARNING, PipelinePart, State};
 
 /// A ready pipeline is late if its oldest unpublished event is this old.
 const LATE_SECONDS: f64 = 60.0;

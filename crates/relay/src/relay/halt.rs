@@ -1,14 +1,15 @@
 //! Halts the relay. Whatever the cause, the relay takes no further event, waits up to the drain timeout for the
 //! earlier records, and passes on the position after them. So a restart does not send them again.
 
-use super::failures::is_permanent;
-use super::{Relay, RelayEnd};
 use tailpost_clients::schema_registry::RegistryError;
 use tailpost_core::acks::{DeliveryFailure, Seq};
 use tailpost_core::delivery::DeliveryError;
 use tailpost_core::report::Failure;
 use tailpost_processors::{DeadLetterError, ProcessError};
 use tailpost_sink::Sink;
+
+use super::failures::is_permanent;
+use super::{Relay, RelayEnd};
 
 /// In place of a sequence number: the halting event comes after all records in flight.
 pub(super) const UNSENT: Seq = Seq(u64::MAX);

@@ -1,11 +1,7 @@
 //! The relay's loop. Each turn acts on the sink's reports, sends what it can, and then waits for something to change.
 
-use super::halt::UNSENT;
-use super::transaction::SinkTransaction;
-use super::update::RelayUpdate;
-use super::window::ACK_BATCH_DELAY;
-use super::{Relay, RelayEnd, RelayOutcome};
 use std::time::Duration;
+
 use tailpost_core::batch::LogBatch;
 use tailpost_core::delivery::DeliveryError;
 use tailpost_core::position::Position;
@@ -16,6 +12,12 @@ use tailpost_sink::{Sink, SinkError};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::sync::CancellationToken;
+
+use super::halt::UNSENT;
+use super::transaction::SinkTransaction;
+use super::update::RelayUpdate;
+use super::window::ACK_BATCH_DELAY;
+use super::{Relay, RelayEnd, RelayOutcome};
 
 /// With this many records in flight, the sink may linger to fill its batches even while the relay waits for room.
 const LINGERING: usize = 1024;

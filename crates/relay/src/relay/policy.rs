@@ -3,12 +3,9 @@
 //! A dead letter takes its event's place in the order. A skipped event is counted with its batch. A halt stops taking
 //! events and leaves the position just before the failed event.
 
-use super::Relay;
-use super::halt::{HaltError, PendingHalt};
-use super::sending::UnsentRecord;
-use super::update::{RelayUpdate, SkippedEvent};
 use std::sync::Arc;
 use std::time::SystemTime;
+
 use tailpost_clients::schema_registry::RegistryError;
 use tailpost_config::{ErrorPolicies, ErrorPolicy};
 use tailpost_core::acks::Seq;
@@ -24,6 +21,11 @@ use tailpost_core::status::PipelineStatus;
 use tailpost_processors::{DeadLetterBuilder, ProcessError};
 use tailpost_sink::Sink;
 use tokio::time::Instant;
+
+use super::Relay;
+use super::halt::{HaltError, PendingHalt};
+use super::sending::UnsentRecord;
+use super::update::{RelayUpdate, SkippedEvent};
 
 /// An event whose record or dead letter the sink refused when it was sent alone. The next session applies the error
 /// policy to this event.

@@ -3,10 +3,8 @@
 //! Acknowledgements move the watermark. A refused record gets its error policy under its original sequence number, and
 //! the watermark waits until then. A failure ends the session.
 
-use super::halt::HaltError;
-use super::update::{ReachedPoint, RefusedRecord, RelayUpdate};
-use super::{Relay, RelayEnd};
 use std::time::SystemTime;
+
 use tailpost_config::ErrorPolicy;
 use tailpost_core::acks::{DeliveryFailure, RefusalReport, Seq};
 use tailpost_core::dead_letter::{DeadLetter, DeadLetterReason};
@@ -18,6 +16,10 @@ use tailpost_core::report::{diagnosis, log_failure};
 use tailpost_core::skip::SkipReason;
 use tailpost_sink::{ReturnReason, Sink, poll_reports_once};
 use tokio::sync::watch;
+
+use super::halt::HaltError;
+use super::update::{ReachedPoint, RefusedRecord, RelayUpdate};
+use super::{Relay, RelayEnd};
 
 impl<S: Sink> Relay<S> {
     /// Acts on all reports since the last call. Returns `Some` if the relay must end.

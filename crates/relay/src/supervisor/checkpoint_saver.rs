@@ -6,6 +6,7 @@
 
 use std::sync::Arc;
 use std::time::Duration;
+
 use tailpost_core::failpoint;
 use tailpost_core::position::Position;
 use tailpost_core::report::{Failure, log_failure};
@@ -120,6 +121,7 @@ async fn wait_until_closed(acked: &mut watch::Receiver<Option<Position>>) {
 #[cfg(test)]
 mod tests {
     use std::sync::Mutex;
+
     use tailpost_core::position::{Lsn, PostgresPosition};
 
     use super::*;

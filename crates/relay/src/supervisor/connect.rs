@@ -1,15 +1,17 @@
 //! Keeps the source connected during one session. After a temporary error it reconnects and resumes after the last
 //! batch that it handed over.
 
-use super::parts::PartsFactory;
 use std::sync::Arc;
 use std::time::Duration;
+
 use tailpost_clients::backoff::Backoff;
 use tailpost_config::BackoffConfig;
 use tailpost_core::report::{Diagnosis, Failure, RecoveryAction, log_failure};
 use tailpost_core::status::{PipelinePart, PipelineStatus, RequiredAccess, State};
 use tailpost_source::{LogChannel, RecoveryOverride, SourceError, SourceOptions};
 use tokio::time::{Instant, sleep};
+
+use super::parts::PartsFactory;
 
 /// A connection that lasted this long counts as healthy and resets the back-off.
 const MIN_HEALTHY_UPTIME: Duration = Duration::from_secs(10);
@@ -166,10 +168,9 @@ pub(super) fn report_restart(status: &PipelineStatus, part: PipelinePart, reason
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::supervisor::several_sinks::sink_progress::SinkIndex;
     use std::collections::VecDeque;
     use std::sync::Mutex;
+
     use tailpost_clients::mysql::MysqlClientError;
     use tailpost_core::acks::Acks;
     use tailpost_core::position::Lsn;
@@ -183,6 +184,9 @@ mod tests {
     use tailpost_stores::checkpoints::file::FileStore;
     use tokio::sync::{mpsc, watch};
     use tokio_util::sync::CancellationToken;
+
+    use super::*;
+    use crate::supervisor::several_sinks::sink_progress::SinkIndex;
 
     /// A source whose connections end as the script says, one after another.
     struct Script(Mutex<VecDeque<Connection>>);

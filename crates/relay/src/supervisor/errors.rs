@@ -1,7 +1,7 @@
 //! The errors that end a session or a whole pipeline.
 
-use crate::relay::HaltError;
 use std::path::Path;
+
 use tailpost_core::report::shell::quote_for_shell;
 use tailpost_core::report::{Diagnosis, Failure};
 use tailpost_core::status::PipelinePart;
@@ -9,6 +9,8 @@ use tailpost_sink::SinkError;
 use tailpost_source::SourceError;
 use tailpost_stores::checkpoints::CheckpointError;
 use tokio::task::JoinError;
+
+use crate::relay::HaltError;
 
 /// Why a pipeline ended.
 #[derive(Debug, thiserror::Error, Failure)]

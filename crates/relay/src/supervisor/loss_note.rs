@@ -73,8 +73,10 @@ impl TargetLossStore for TargetLossNote {
         if let (false, Some(error)) = (self.is_failing.swap(failure.is_some(), Ordering::Relaxed), failure) {
             log_failure!(
                 warn,
-                diagnosis!("cannot save that the target may lack events, so a restart forgets it")
-                .with_remedy("make the file writable"),
+                diagnosis!(
+                    "cannot save the warning of possible losses to its file, so a restart would forget the warning"
+                )
+                .with_remedy("follow that warning's remedy before a restart, and make the state directory writable"),
                 %error,
                 file = %note.path.display()
             );

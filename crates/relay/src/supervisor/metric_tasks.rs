@@ -3,15 +3,13 @@
 //! Dead letters are counted at the start, and again while some are open. Any other count follows a metrics scrape, so an
 //! unmonitored process queries no server. If a count fails, its metric is absent and nothing else is affected.
 
-use std::error::Error;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use tailpost_config::{Pipeline, SourceConfig};
-use tailpost_core::report::error_text::error_chain;
 use tailpost_core::report::shell::pipeline_arguments;
-use tailpost_core::report::{diagnosis, log_failure};
+use tailpost_core::report::{Failure, diagnosis, log_failure};
 use tailpost_core::status::{DeadLetterCounts, PipelineStatus, State};
 use tailpost_factories::sources;
 use tailpost_stores::dead_letters::DeadLetterCounter;
@@ -149,9 +147,9 @@ impl MetricTaskState {
     }
 
     /// Logs the first of several failures in a row.
-    fn ok_or_log_once<T>(&mut self, what: &str, result: Result<T, impl Error>) -> Option<T> {
+    fn ok_or_log_once<T>(&mut self, what: &str, result: Result<T, impl Failure>) -> Option<T> {
         if let (false, Err(error)) = (std::mem::replace(&mut self.is_failing, result.is_err()), &result) {
-            tracing::info!(cause = %error_chain(error), "cannot count {what}; events are not affected");
+            log_failure!(info, cause = error, "cannot count {what}; events are not affected");
         }
         result.ok()
     }

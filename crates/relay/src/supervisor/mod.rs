@@ -24,7 +24,10 @@ mod tests;
 mod upkeep;
 pub mod without_checkpoint;
 
-use crate::relay::{RefusalSearchProgress, RefusalSearchState};
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
 use clean_stop::CleanStopMarker;
 use connect::report_restart;
 pub use errors::PipelineError;
@@ -35,9 +38,6 @@ use pipeline_sink::PipelineSink;
 pub use pipeline_sink::new_pipeline_status;
 use session::SessionCarryOver;
 pub use several_sinks::sink_progress::SinkIndex;
-use std::path::PathBuf;
-use std::sync::Arc;
-use std::time::Duration;
 use tailpost_clients::backoff::Backoff;
 use tailpost_config::{OnFenced, Pipeline};
 use tailpost_core::report::{Diagnosis, Failure, log_failure};
@@ -50,6 +50,8 @@ use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use tracing::Instrument;
 use upkeep::MaintenanceTasks;
+
+use crate::relay::{RefusalSearchProgress, RefusalSearchState};
 
 /// How long an instance stands by after it was fenced twice in a row, so that the other instance can work.
 const FENCED_WAIT: Duration = Duration::from_secs(30);
@@ -132,7 +134,7 @@ pub async fn run(
 pub fn report_end(status: &PipelineStatus, failure: Option<Diagnosis>) {
     if let Some(reason) = failure {
         log_failure!(error, error = reason, "pipeline failed and has stopped");
-        return status.enter_state(State::Failed { reason: reason });
+        return status.enter_state(State::Failed { reason });
     }
     status.enter_state(State::Stopped);
     let totals = status.snapshot().totals;

@@ -1,9 +1,7 @@
 //! The settings and status of each sink of a pipeline.
 
-use super::parts::PartsFactory;
-use crate::relay::window::InFlightWindow;
-use crate::relay::{RefusalSearchState, RelayParts};
 use std::sync::Arc;
+
 use tailpost_config::{CommitPolicy, Pipeline, SinkConfig};
 use tailpost_core::report::Failure;
 use tailpost_core::status::events::PipelineOutline;
@@ -14,6 +12,10 @@ use tailpost_sink::SinkError;
 use tailpost_stores::audit::AuditHandle;
 use tailpost_stores::checkpoints::CheckpointStore;
 use tailpost_stores::dead_letters::notifier::create_notices_for_webhook;
+
+use super::parts::PartsFactory;
+use crate::relay::window::InFlightWindow;
+use crate::relay::{RefusalSearchState, RelayParts};
 
 /// The settings and status of one sink.
 #[derive(Debug, Clone)]

@@ -1,18 +1,8 @@
 //! Runs one session: the source, the relays and the checkpoint saver, from their start until one of them fails.
 
-use super::Supervisor;
-use super::claim::ClaimOutcome;
-use super::connect::SourceConnector;
-use super::errors::{PipelineError, SessionError};
-use super::parts::PartsFactory;
-use super::relays::RelayOutcomes;
-use super::several_sinks::optional_sink::{OptionalSinkEnd, OptionalSinkError};
-use super::several_sinks::sink_progress::SinkIndex;
-use crate::relay::window::{InFlightWindow, UnsettledCommit, WindowLimits};
-use crate::relay::{HaltError, RefusalSearchState, RelayEnd, RelayOutcome};
-use crate::supervisor::checkpoint_saver;
 use std::mem;
 use std::sync::Arc;
+
 use tailpost_config::CommitPolicy;
 use tailpost_core::batch::LogBatch;
 use tailpost_core::position::Position;
@@ -26,6 +16,18 @@ use tokio::task::JoinHandle;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tracing::Instrument;
+
+use super::Supervisor;
+use super::claim::ClaimOutcome;
+use super::connect::SourceConnector;
+use super::errors::{PipelineError, SessionError};
+use super::parts::PartsFactory;
+use super::relays::RelayOutcomes;
+use super::several_sinks::optional_sink::{OptionalSinkEnd, OptionalSinkError};
+use super::several_sinks::sink_progress::SinkIndex;
+use crate::relay::window::{InFlightWindow, UnsettledCommit, WindowLimits};
+use crate::relay::{HaltError, RefusalSearchState, RelayEnd, RelayOutcome};
+use crate::supervisor::checkpoint_saver;
 
 /// Capacity of the batch channel from source to relay: just enough for both to work at the same time.
 pub(super) const CHANNEL: usize = 2;

@@ -2,12 +2,13 @@
 //!
 //! Only a listed error about one message rejects that message. An error that the table lacks is waited for.
 
-use crate::awaited_topics::not_subscribed_yet;
 use tailpost_clients::aws::AwsFailure;
 use tailpost_core::delivery::RecordFault;
 use tailpost_core::report::diagnosis;
 use tailpost_core::report::error_text::one_line_excerpt;
 use tailpost_sink::engine::{AttemptFailure, DeliveryVerdict};
+
+use crate::awaited_topics::not_subscribed_yet;
 
 /// Why a request failed as a whole.
 #[derive(Debug)]

@@ -1,11 +1,13 @@
 //! The table of Pub/Sub's answers. Only a listed error about a message rejects it. An error that the table lacks is waited for.
 
-use crate::awaited_topics::not_subscribed_yet;
 use std::time::Duration;
+
 use tailpost_core::delivery::{DeliveryError, RecordFault};
 use tailpost_core::report::diagnosis;
 use tailpost_core::report::error_text::one_line_excerpt;
 use tailpost_sink::engine::{AttemptFailure, DeliveryVerdict};
+
+use crate::awaited_topics::not_subscribed_yet;
 
 #[derive(Debug)]
 pub(super) enum CallError {

@@ -52,10 +52,13 @@ impl DroppedDuplicates {
                         warn,
                         diagnosis!(
                             "the target drops events whose ids it has seen. That is harmless if the last run was \
-                             killed, which this state directory does not show; otherwise different events have the \
+                             killed, but tailpost cannot tell how that run ended; otherwise different events have the \
                              same id"
                         )
-                        .with_remedy("set a new `id_prefix` of the sink, and send them again with `tailpost replay`")
+                        .with_remedy(
+                            "if the last run ended cleanly, set a new `id_prefix` of the sink, and send the events \
+                             since this start again with `tailpost replay`"
+                        )
                     );
                 }
                 continue;

@@ -1,9 +1,5 @@
 //! Gathers the facts about a refill from MongoDB. No field of a document proves that it was read, so a refill sends all.
 
-use super::plan::CollectionToRead;
-use crate::MongodbServer;
-use crate::backfill::plan::plan_collections;
-use crate::collections::run_side_by_side;
 use bson::oid::ObjectId;
 use bson::{DateTime, Document, doc};
 use tailpost_backfill::refill::bounds::{OutboxPast, RowBound};
@@ -13,6 +9,11 @@ use tailpost_config::{MongodbSourceConfig, MongodbStart};
 use tailpost_core::position::RowsBeforeGap;
 use tailpost_core::report::diagnosis;
 use tailpost_source::{SourceError, TableError};
+
+use super::plan::CollectionToRead;
+use crate::MongodbServer;
+use crate::backfill::plan::plan_collections;
+use crate::collections::run_side_by_side;
 
 const WORDS: OutboxWords = OutboxWords {
     rows: "documents",

@@ -1,7 +1,8 @@
 //! Chooses which of the DSN's servers to read. All connections of a session go to that server.
 
-use rustls::ClientConfig;
 use std::sync::Arc;
+
+use rustls::ClientConfig;
 use tailpost_clients::mysql::MysqlClientError;
 use tailpost_clients::mysql::client::MysqlClient;
 use tailpost_clients::tls;

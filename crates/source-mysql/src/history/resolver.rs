@@ -2,9 +2,11 @@
 
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
+
 use tailpost_core::event::UnreadableReason;
 use tailpost_core::position::{BinlogCoordinates, CheckpointTables, KeptTable, LogCoordinates, TableId};
 use tailpost_core::report::{Failure, RecoveryAction, log_failure};
+use tailpost_source::select::ChangeSelector;
 
 use super::choose_columns::{LaterTableChanges, choose_tracked_or_inferred_columns};
 use super::log_reader::LogReader;
@@ -15,7 +17,6 @@ use super::{MapWithoutColumnNames, ResolvedColumns, apply_ddl};
 use crate::connection::endpoint::MysqlEndpoint;
 use crate::error::MysqlError;
 use crate::sql::ddl::Ddl;
-use tailpost_source::select::ChangeSelector;
 
 /// Finds column names for the table maps of one stream, which must come in binlog order. Caches its binlog scans for
 /// the next map.

@@ -5,17 +5,19 @@
 //! To prevent this, a batch goes to the relay only if the last check of the lock is so recent that the lock cannot have
 //! expired.
 
-use crate::connection::server::quote_literal;
-use crate::error::MysqlError;
-use sha2::{Digest, Sha256};
 use std::collections::BTreeSet;
 use std::time::Duration;
+
+use sha2::{Digest, Sha256};
 use tailpost_clients::mysql::MysqlClientError;
 use tailpost_clients::mysql::client::MysqlClient;
 use tailpost_core::report::{Diagnosis, Failure};
 use tailpost_source::OwnershipError;
 use tailpost_source::ownership::{IdentityLocks, LockHolder, PipelineIdentity, RECHECK_DELAY};
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval, sleep, timeout};
+
+use crate::connection::server::quote_literal;
+use crate::error::MysqlError;
 
 /// The server closes the lock's connection after this much time without a request.
 const LOCK_IDLE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -314,9 +316,10 @@ pub(crate) fn server_timeout_message() -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use tailpost_clients::mysql::packet::MysqlServerError;
     use tailpost_core::report::RecoveryAction;
+
+    use super::*;
 
     /// These servers cannot be started in the tests; the errors are those that their users report.
     #[test]

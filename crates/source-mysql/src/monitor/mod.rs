@@ -7,14 +7,10 @@ pub(crate) mod horizon;
 pub(crate) mod lock;
 pub(crate) mod outbox_size;
 
-use super::assemble::GtidSwitch;
-use super::connection::server::{ServerVariables, parse_first_row_cell, query_binlog_files};
-use super::error::MysqlError;
-use super::stream::progress::ReportedBinlogEnd;
-use super::stream::semi_sync::{self, SemiSyncWaitPoint};
+use std::time::Duration;
+
 use horizon::TransactionList;
 use lock::{HeldLock, LockVerifiedAt};
-use std::time::Duration;
 use tailpost_clients::mysql::MysqlClientError;
 use tailpost_clients::mysql::client::MysqlClient;
 use tailpost_core::batch::LogBatch;
@@ -26,6 +22,12 @@ use tailpost_source::channel::horizons::{HorizonWatch, OpenTransactions};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
+
+use super::assemble::GtidSwitch;
+use super::connection::server::{ServerVariables, parse_first_row_cell, query_binlog_files};
+use super::error::MysqlError;
+use super::stream::progress::ReportedBinlogEnd;
+use super::stream::semi_sync::{self, SemiSyncWaitPoint};
 
 /// The monitor queries the end of the binlog once per this number of lock checks.
 const LOOKS_PER_LISTING: u32 = 2;
@@ -274,12 +276,14 @@ impl LockStatusView {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use std::time::Duration;
+
     use tailpost_core::position::{ByFile, MysqlBase, MysqlPosition, Position, ServerIdentity};
     use tailpost_core::skip::SkipCounts;
     use tokio::sync::mpsc;
     use tokio::time::advance;
+
+    use super::*;
 
     fn seen_now() -> (watch::Sender<MysqlObservation>, MonitorHandle) {
         let (sender, observations) = watch::channel(MysqlObservation {

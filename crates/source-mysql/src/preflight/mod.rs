@@ -4,6 +4,16 @@ mod retention;
 mod start;
 mod tables;
 
+use tailpost_clients::mysql::MysqlClientError;
+use tailpost_clients::mysql::client::MysqlClient;
+use tailpost_config as config;
+use tailpost_config::MysqlHost;
+use tailpost_core::report::finding::Finding;
+use tailpost_core::report::{ACCOUNT, Failure, diagnosis};
+use tailpost_core::row::NameCase;
+use tailpost_source::contract::FirstStart;
+use tailpost_source::{PipelineIdentity, PositionOrTraces};
+
 use super::connection::endpoint::MysqlEndpoint;
 use super::connection::managed;
 use super::connection::server::{Flavor, LogGtids, MysqlServerInfo, ServerVariables};
@@ -14,15 +24,6 @@ use super::start::ownership::BinlogOwnershipCheck;
 use super::start::session::{is_full_row_image, register_as_replica};
 use super::stream::semi_sync::SemiSyncWaitPoint;
 use crate::MysqlSource;
-use tailpost_clients::mysql::MysqlClientError;
-use tailpost_clients::mysql::client::MysqlClient;
-use tailpost_config as config;
-use tailpost_config::MysqlHost;
-use tailpost_core::report::finding::Finding;
-use tailpost_core::report::{ACCOUNT, Failure, diagnosis};
-use tailpost_core::row::NameCase;
-use tailpost_source::contract::FirstStart;
-use tailpost_source::{PipelineIdentity, PositionOrTraces};
 
 /// The server's error codes.
 const DATABASE_DENIED: u16 = 1044;

@@ -44,8 +44,9 @@ pub(super) async fn check_start_position(
             RecoveryAction::Halt => return Err(error),
             RecoveryAction::WaitForReader => findings.push(Finding::warning("lock", error.diagnosis())),
             _ if from.is_none() => {
-                let text = diagnosis!("none, but another instance of this pipeline is running")
-                    .with_remedy("give both one checkpoint on a server");
+                let text =
+                    diagnosis!("this instance has no checkpoint, but another instance of this pipeline is running")
+                        .with_remedy("set `spec.checkpoint` of both to Kafka or to one shared store");
                 findings.push(Finding::warning("checkpoint", text));
                 return Ok(());
             }

@@ -1,17 +1,7 @@
 //! The findings of `tailpost check` about the selected tables and their rows in the binlog.
 
-use crate::connection::endpoint::MysqlEndpoint;
-use crate::connection::server::MysqlServerInfo;
-use crate::error::MysqlError;
-use crate::history::ColumnNameResolver;
-use crate::history::log_reader::LogReader;
-use crate::history::schema::quoted_table_name;
-use crate::monitor::coverage::ListedTable;
-use crate::monitor::{auto_increment, coverage};
-use crate::sql::ddl::split_schema_and_table;
-use crate::start::binlog_mismatch::next_transaction;
-use crate::start::given_position::resolve_start_position;
 use std::time::Duration;
+
 use tailpost_clients::mysql::MysqlClientError;
 use tailpost_clients::mysql::client::MysqlClient;
 use tailpost_config as config;
@@ -24,6 +14,18 @@ use tailpost_source::contract::FirstStart;
 use tailpost_source::progress::table_progress::with_progress;
 use tailpost_source::select::ChangeSelector;
 use tokio::time::timeout;
+
+use crate::connection::endpoint::MysqlEndpoint;
+use crate::connection::server::MysqlServerInfo;
+use crate::error::MysqlError;
+use crate::history::ColumnNameResolver;
+use crate::history::log_reader::LogReader;
+use crate::history::schema::quoted_table_name;
+use crate::monitor::coverage::ListedTable;
+use crate::monitor::{auto_increment, coverage};
+use crate::sql::ddl::split_schema_and_table;
+use crate::start::binlog_mismatch::next_transaction;
+use crate::start::given_position::resolve_start_position;
 
 /// Maximum time that `tailpost check` spends reading the binlog.
 const PREVIEW_TIMEOUT: Duration = Duration::from_secs(120);

@@ -1,5 +1,20 @@
 //! Opens a binlog stream: chooses the server, takes the lock, checks the settings and decides the start position.
 
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use tailpost_clients::mysql::MysqlClientError;
+use tailpost_clients::mysql::client::{BinlogDumpConnection, MysqlClient};
+use tailpost_clients::password::MYSQL_ACCESS_DENIED;
+use tailpost_config as config;
+use tailpost_config::{CheckpointConfig, MysqlStart};
+use tailpost_core::event::SelectedAs;
+use tailpost_core::position::{BinlogCoordinates, MysqlBase, MysqlPosition};
+use tailpost_core::report::{Diagnosis, log_failure};
+use tailpost_core::row::NameCase;
+use tailpost_source::table_coverage::TableCoverageResult;
+use tailpost_source::{LogChannel, PipelineIdentity, RecoveryOverride, SourceOptions};
+
 use super::binlog_mismatch;
 use super::ownership::BinlogOwnershipCheck;
 use super::setup::{plan_start, plan_start_after_binlog_mismatch};
@@ -15,19 +30,6 @@ use crate::monitor::coverage;
 use crate::monitor::coverage::ListedTable;
 use crate::monitor::lock::{HeldLock, PipelineLock};
 use crate::sql::ddl::fold_name_case;
-use std::collections::BTreeSet;
-use std::time::Duration;
-use tailpost_clients::mysql::MysqlClientError;
-use tailpost_clients::mysql::client::{BinlogDumpConnection, MysqlClient};
-use tailpost_clients::password::MYSQL_ACCESS_DENIED;
-use tailpost_config as config;
-use tailpost_config::{CheckpointConfig, MysqlStart};
-use tailpost_core::event::SelectedAs;
-use tailpost_core::position::{BinlogCoordinates, MysqlBase, MysqlPosition};
-use tailpost_core::report::{Diagnosis, log_failure};
-use tailpost_core::row::NameCase;
-use tailpost_source::table_coverage::TableCoverageResult;
-use tailpost_source::{LogChannel, PipelineIdentity, RecoveryOverride, SourceOptions};
 
 /// The server sends a heartbeat after this much time without an event.
 pub(crate) const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);

@@ -39,7 +39,7 @@ impl MessageMistakeWarnings {
                 )
                 .with_remedy(
                     "if they are events of this pipeline, add the prefix to `outbox.prefixes` or correct the \
-                     application"
+                     application; that does not bring back the skipped messages"
                 ),
                 prefix,
                 selected = selected.as_str()

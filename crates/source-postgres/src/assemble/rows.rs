@@ -63,7 +63,10 @@ impl RawRowChange {
         Ok(columns.into_iter().fold(change, |change, column| {
             change.with_unreadable_reason(UnreadableReason {
                 reason: diagnosis!("column `{column}` cannot be converted from the database's encoding to UTF-8")
-                    .with_remedy("fix the application that writes the column"),
+                    .with_remedy(
+                        "fix the application that writes the column; `errors.invalid` decides what becomes of this \
+                         event",
+                    ),
                 columns: Some(vec![column]),
                 is_layout_mismatch: false,
             })

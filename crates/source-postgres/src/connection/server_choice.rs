@@ -4,14 +4,16 @@
 //! Standbys are tried last, unless the DSN asks for one. A slot that is missing on a standby, or on a replaced primary
 //! with an older timeline, does not count as lost.
 
-use rustls::ClientConfig;
 use std::collections::VecDeque;
 use std::sync::Arc;
+
+use rustls::ClientConfig;
 use tailpost_clients::postgres::PostgresClientError;
 use tailpost_clients::postgres::endpoint::{PostgresEndpoint, session_attrs_to_try};
 use tailpost_clients::tls;
 use tailpost_config as config;
 use tailpost_core::report::{Failure, RecoveryAction, log_failure};
+use tokio_postgres::config::TargetSessionAttrs;
 
 use super::client::ReplicationClient;
 use super::control::{ControlConnection, SlotFacts, check_target_session_attrs};
@@ -23,7 +25,6 @@ use crate::start::setup::ClusterFacts;
 use crate::start::timeline::TimelineHistory;
 use crate::start::wal_level;
 use crate::stream::starter::ReplicationStarter;
-use tokio_postgres::config::TargetSessionAttrs;
 
 /// The state of a search for a usable server among those in the DSN.
 pub(crate) struct UsableServerSearch<'a> {

@@ -3,6 +3,16 @@
 //! A DBA must be able to approve the script at a glance. So it has plain statements, in sections that say who must run
 //! them. A DO block is only for a statement that has no IF NOT EXISTS, or that differs by service.
 
+use tailpost_clients::hosting::DatabaseHosting;
+use tailpost_clients::postgres::PostgresClientError;
+use tailpost_config as config;
+use tailpost_core::report::shell::quote_for_shell;
+use tailpost_core::report::{Failure, diagnosis};
+use tailpost_source::discovery::{FoundTable, NewOutbox, OutboxPlan, ServerSetup};
+use tailpost_source::select::ChangeSelector;
+use tokio_postgres::config::Host;
+use tokio_postgres::error::SqlState;
+
 use super::PostgresDiscovery;
 use crate::admin_sql::{BREAK, do_block, wrap_long_lines};
 use crate::connection::client::ReplicationClient;
@@ -13,15 +23,6 @@ use crate::error::PostgresError;
 use crate::publication::PublicationCoverage;
 use crate::publication::admin_setup::{PublicationSetup, quote_roles};
 use crate::start::wal_level;
-use tailpost_clients::hosting::DatabaseHosting;
-use tailpost_clients::postgres::PostgresClientError;
-use tailpost_config as config;
-use tailpost_core::report::shell::quote_for_shell;
-use tailpost_core::report::{Failure, diagnosis};
-use tailpost_source::discovery::{FoundTable, NewOutbox, OutboxPlan, ServerSetup};
-use tailpost_source::select::ChangeSelector;
-use tokio_postgres::config::Host;
-use tokio_postgres::error::SqlState;
 
 const ACTION: &str = "find out what the database lacks";
 

@@ -12,16 +12,12 @@ pub(crate) mod replay_slot;
 pub(crate) mod standby;
 mod table_watch;
 
-use super::connection::control::{ControlConnection, WalsenderState};
-use super::error::PostgresError;
-use super::publication::adoption::TableAdopter;
-use super::stream::starter::ReplicationStarter;
-use super::stream::synchronous;
-use large_transaction::LargeTransactionWatch;
-use lookup::{LookupRequest, LookupRequests};
 use std::collections::BTreeSet;
 use std::future::pending;
 use std::time::Duration;
+
+use large_transaction::LargeTransactionWatch;
+use lookup::{LookupRequest, LookupRequests};
 use table_watch::TableCoverageWatch;
 use tailpost_clients::postgres::PostgresClientError;
 use tailpost_core::position::{Lsn, PublicationRevision};
@@ -34,6 +30,12 @@ use tokio::sync::watch;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 use tokio_postgres::error::SqlState;
 use tokio_util::sync::CancellationToken;
+
+use super::connection::control::{ControlConnection, WalsenderState};
+use super::error::PostgresError;
+use super::publication::adoption::TableAdopter;
+use super::stream::starter::ReplicationStarter;
+use super::stream::synchronous;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// Under `run --dev`, a test waits for the rows of a new table.

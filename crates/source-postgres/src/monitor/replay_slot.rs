@@ -2,14 +2,11 @@
 //!
 //! The commit times in the log itself say how far the slot may move. So a restart changes nothing.
 
-use crate::connection::control::{ControlConnection, SlotFacts, quote_identifier, quote_literal};
-use crate::connection::server_choice::UsableServerSearch;
-use crate::error::PostgresError;
-use crate::pgoutput::wire::EPOCH_US;
-use futures_util::future::BoxFuture;
-use jiff::Timestamp;
 use std::sync::Arc;
 use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use jiff::Timestamp;
 use tailpost_clients::postgres::PostgresClientError;
 use tailpost_clients::postgres::login::{SettingScope, disable_timeouts_sql};
 use tailpost_config as config;
@@ -20,6 +17,11 @@ use tailpost_core::status::{PipelineStatus, RequiredAccess, State};
 use tailpost_source::SourceError;
 use tokio::time::{Instant, sleep};
 use tokio_postgres::error::SqlState;
+
+use crate::connection::control::{ControlConnection, SlotFacts, quote_identifier, quote_literal};
+use crate::connection::server_choice::UsableServerSearch;
+use crate::error::PostgresError;
+use crate::pgoutput::wire::EPOCH_US;
 
 /// The most log that one query looks through. The server keeps the query's rows in a temporary file.
 const STEP_BYTES: u64 = 64 << 20;

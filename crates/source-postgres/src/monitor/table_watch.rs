@@ -2,15 +2,16 @@
 
 use std::collections::BTreeSet;
 use std::time::Duration;
+
 use tailpost_core::position::PublicationRevision;
 use tailpost_core::report::{Diagnosis, diagnosis};
+use tokio::sync::{mpsc, watch};
+use tokio::time::Instant;
 
 use crate::connection::control::ControlConnection;
 use crate::error::PostgresError;
 use crate::publication::adoption::TableAdopter;
 use crate::publication::{PublicationCoverage, query_catalog_fingerprint};
-use tokio::sync::{mpsc, watch};
-use tokio::time::Instant;
 
 /// The interval between full comparisons of the tables. They find changes that the catalog fingerprint misses, such as
 /// a renamed column.

@@ -3,6 +3,18 @@
 mod failover;
 mod start;
 
+use std::sync::Arc;
+
+use rustls::ClientConfig;
+use tailpost_backfill as backfill;
+use tailpost_clients::postgres::endpoint::PostgresEndpoint;
+use tailpost_clients::tls;
+use tailpost_config as config;
+use tailpost_core::report::finding::Finding;
+use tailpost_core::report::{Failure, RecoveryAction, diagnosis};
+use tailpost_source::table_coverage::StoppedReplica;
+use tailpost_source::{PipelineIdentity, PositionOrTraces};
+
 use super::connection::client::ReplicationClient;
 use super::connection::control::{ControlConnection, check_target_session_attrs};
 use super::connection::server_choice::identify_system;
@@ -14,16 +26,6 @@ use super::start::wal_level;
 use super::stream::synchronous;
 use super::{OLDEST_VERSION, publication};
 use crate::PostgresSource;
-use rustls::ClientConfig;
-use std::sync::Arc;
-use tailpost_backfill as backfill;
-use tailpost_clients::postgres::endpoint::PostgresEndpoint;
-use tailpost_clients::tls;
-use tailpost_config as config;
-use tailpost_core::report::finding::Finding;
-use tailpost_core::report::{Failure, RecoveryAction, diagnosis};
-use tailpost_source::table_coverage::StoppedReplica;
-use tailpost_source::{PipelineIdentity, PositionOrTraces};
 
 /// Checks the servers, the publication and the slot, without changing them. `beginning` is `None` if the checkpoint could
 /// not be read.

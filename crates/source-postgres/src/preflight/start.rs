@@ -1,5 +1,12 @@
 //! Predicts what a start would decide about the slot and the checkpoint.
 
+use tailpost_config::PostgresStart;
+use tailpost_core::position::{LogPosition, Lsn, Position, PostgresPosition};
+use tailpost_core::report::finding::Finding;
+use tailpost_core::report::{Failure, RecoveryAction, diagnosis};
+use tailpost_source::PositionOrTraces;
+use tailpost_source::select::ChangeSelector;
+
 use crate::connection::client::ReplicationClient;
 use crate::connection::control::SlotFacts;
 use crate::error::PostgresError;
@@ -9,12 +16,6 @@ use crate::start::ownership::SlotOwnershipCheck;
 use crate::start::same_log_check::SameLogCheck;
 use crate::start::setup::{PostgresStartPlan, StartSettings, check_slot_kind, plan_start};
 use crate::start::{notice, slot_copy_decoding};
-use tailpost_config::PostgresStart;
-use tailpost_core::position::{LogPosition, Lsn, Position, PostgresPosition};
-use tailpost_core::report::finding::Finding;
-use tailpost_core::report::{Failure, RecoveryAction, diagnosis};
-use tailpost_source::PositionOrTraces;
-use tailpost_source::select::ChangeSelector;
 
 /// Adds the findings about the slot. `connect` opens a second replication connection, if one is needed.
 ///

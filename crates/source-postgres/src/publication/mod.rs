@@ -16,18 +16,19 @@ mod revision;
 mod statements;
 pub(crate) mod temporary;
 
-use self::admin_setup::check_can_create_publication;
-pub(crate) use self::catalog::query_catalog_fingerprint;
-use self::coverage::CaptureGap;
-pub(crate) use self::coverage::PublicationCoverage;
-use super::connection::control::ControlConnection;
-use super::error::PostgresError;
 use tailpost_backfill::ExistingRowsDecision;
 use tailpost_config as config;
 use tailpost_core::report::finding::Finding;
 use tailpost_core::report::{Failure, diagnosis};
 use tailpost_source::RecoveryOverride;
 use tailpost_source::select::ChangeSelector;
+
+use self::admin_setup::check_can_create_publication;
+pub(crate) use self::catalog::query_catalog_fingerprint;
+use self::coverage::CaptureGap;
+pub(crate) use self::coverage::PublicationCoverage;
+use super::connection::control::ControlConnection;
+use super::error::PostgresError;
 
 /// Creates the publication if it is missing, and refuses a start that would miss a selected table.
 ///

@@ -2,17 +2,19 @@
 //!
 //! The pipeline's own publication is left alone, because its content decides which rows a later start copies.
 
+use std::sync::Arc;
+
+use futures_util::future::BoxFuture;
+use tailpost_config as config;
+use tailpost_core::report::{Failure, log_failure};
+use tailpost_source::select::ChangeSelector;
+
 use super::check_can_create_publication;
 use super::coverage::{CaptureGap, PublicationCoverage};
 use super::journal::AdoptionJournal;
 use crate::connection::control::{ControlConnection, first_cell};
 use crate::connection::server_choice::UsableServerSearch;
 use crate::error::PostgresError;
-use futures_util::future::BoxFuture;
-use std::sync::Arc;
-use tailpost_config as config;
-use tailpost_core::report::{Failure, log_failure};
-use tailpost_source::select::ChangeSelector;
 
 const ACTION: &str = "manage the temporary publication";
 

@@ -1,14 +1,7 @@
 //! Decides whether the slot and the checkpoint are this pipeline's, and where a start without a checkpoint begins.
 
-use super::decision::{BusySlot, SlotEvidence, SlotRules, start_in_slot};
-use super::setup::{ClusterFacts, StartSettings, check_same_server, slot_failover_advice};
-use crate::connection::client::ReplicationClient;
-use crate::connection::control::{ControlConnection, SlotFacts, column_value, first_cell};
-use crate::error::PostgresError;
-use crate::publication::age::check_publication_predates_slot;
-use crate::publication::readers;
-use crate::publication::remembered::WatchedOutboxes;
 use std::collections::BTreeSet;
+
 use tailpost_clients::postgres::PostgresClientError;
 use tailpost_clients::postgres::login::application_name;
 use tailpost_config as config;
@@ -24,6 +17,15 @@ use tailpost_source::ownership::{
 };
 use tailpost_stores::earlier_runs::{EarlierRunTrace, StateFileKind};
 use tokio::time::sleep;
+
+use super::decision::{BusySlot, SlotEvidence, SlotRules, start_in_slot};
+use super::setup::{ClusterFacts, StartSettings, check_same_server, slot_failover_advice};
+use crate::connection::client::ReplicationClient;
+use crate::connection::control::{ControlConnection, SlotFacts, column_value, first_cell};
+use crate::error::PostgresError;
+use crate::publication::age::check_publication_predates_slot;
+use crate::publication::readers;
+use crate::publication::remembered::WatchedOutboxes;
 
 /// A pipeline that wants to read its slot on one server.
 #[derive(Clone, Copy)]

@@ -1,5 +1,19 @@
 //! Opens a replication stream: chooses the server, checks the slot and the publication, and finds the start position.
 
+use std::sync::Arc;
+
+use tailpost_backfill::ExistingRowsDecision;
+use tailpost_clients::postgres::PostgresClientError;
+use tailpost_config as config;
+use tailpost_config::PostgresStart;
+use tailpost_core::position::{Landmark, Lsn, Position, PostgresPosition};
+use tailpost_core::report::{Diagnosis, log_failure};
+use tailpost_core::scope::Scope;
+use tailpost_core::status::SourceStatus;
+use tailpost_source::backfill_plan::BackfillPlan;
+use tailpost_source::select::ChangeSelector;
+use tailpost_source::{LogChannel, PositionOrTraces, RecoveryOverride, SourceError, checkpoint_to_source_position};
+
 use super::decision::{catch_up_with_copied_slot, describe_accepted_gap};
 use super::long_wait::{IdleConnection, StartStep};
 use super::ownership::{SlotAdmission, SlotOwnershipCheck};
@@ -19,18 +33,6 @@ use crate::publication::{PublicationCoverage, readers};
 use crate::stream::socket::ReplicationSocket;
 use crate::stream::starter::ReplicationStarter;
 use crate::{PostgresSource, SlotReader, publication};
-use std::sync::Arc;
-use tailpost_backfill::ExistingRowsDecision;
-use tailpost_clients::postgres::PostgresClientError;
-use tailpost_config as config;
-use tailpost_config::PostgresStart;
-use tailpost_core::position::{Landmark, Lsn, Position, PostgresPosition};
-use tailpost_core::report::{Diagnosis, log_failure};
-use tailpost_core::scope::Scope;
-use tailpost_core::status::SourceStatus;
-use tailpost_source::backfill_plan::BackfillPlan;
-use tailpost_source::select::ChangeSelector;
-use tailpost_source::{LogChannel, PositionOrTraces, RecoveryOverride, SourceError, checkpoint_to_source_position};
 
 /// A started replication stream, with its control connection.
 #[derive(Debug)]

@@ -3,11 +3,8 @@
 //! The stream first offers a position to the monitor, which checks `synchronous_standby_names` and then allows the
 //! confirmation. If the monitor does not allow it, a new stream confirms the position later.
 
-use super::synchronous::UnconfirmedWal;
-use super::{WalStream, WalStreamOptions, fail_if_shutting_down};
-use crate::error::PostgresError;
-use crate::monitor::{PostgresObservation, StreamState};
 use std::time::Duration;
+
 use tailpost_clients::postgres::PostgresClientError;
 use tailpost_core::failpoint;
 use tailpost_core::position::{DisplayPosition, LogPosition, Lsn, Position};
@@ -15,6 +12,11 @@ use tailpost_core::report::log_failure;
 use tailpost_source::LogChannel;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
+
+use super::synchronous::UnconfirmedWal;
+use super::{WalStream, WalStreamOptions, fail_if_shutting_down};
+use crate::error::PostgresError;
+use crate::monitor::{PostgresObservation, StreamState};
 
 /// How long a stopping stream waits for the monitor to check the last position.
 const FINAL_CHECK_WAIT: Duration = Duration::from_secs(2);

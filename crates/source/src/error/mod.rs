@@ -5,10 +5,11 @@ pub(crate) mod ownership;
 mod remedies;
 mod table;
 
-pub use fault::{Fault, GapKind};
-pub use remedies::{Remedies, RemedyKind};
 use std::any::Any;
 use std::error::Error;
+
+pub use fault::{Fault, GapKind};
+pub use remedies::{Remedies, RemedyKind};
 pub use table::TableError;
 use tailpost_core::position::RecoveryFlag;
 use tailpost_core::report::{Diagnosis, Failure};

@@ -1,6 +1,7 @@
 //! The advice that tailpost adds about the flags that an error offers as a remedy.
 
 use std::sync::PoisonError;
+
 use tailpost_core::position::{Position, RecoveryFlag};
 use tailpost_core::report::{Failure, RecoveryAction};
 

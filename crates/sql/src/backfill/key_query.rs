@@ -4,11 +4,12 @@
 //! then sorts all remaining keys once, and the pages come from a temporary file. A cursor on the server would keep the table
 //! locked while the sink is slow, and a sort in tailpost would not know the server's collations.
 
+use tailpost_core::report::{Failure, log_failure};
+use tailpost_source::SourceError;
+
 use super::key_file::RowKeySpillFile;
 use crate::backfill::plan::TableToBackfill;
 use crate::{PlannedSort, QueryRow, TableConnection};
-use tailpost_core::report::{Failure, log_failure};
-use tailpost_source::SourceError;
 
 /// The number of keys in one page. A larger group of rows with the same time is sorted in parts.
 pub(crate) const PAGE_ROWS: usize = 16_384;

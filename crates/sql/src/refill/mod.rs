@@ -261,8 +261,8 @@ pub(crate) async fn look_ahead(
         .is_some_and(|saved| saved.reached_horizon().is_none() && saved.backfill_position().is_none())
     {
         let text = diagnosis!("the checkpoint does not show yet which rows were read").with_remedy(
-            "let the pipeline catch up, and end any transaction that has been open since its start. After a GRANT, \
-             restart tailpost",
+            "let the pipeline catch up, and end any transaction that has been open since tailpost last started. If \
+             you have just granted tailpost a privilege, restart it",
         );
         outlook.risks.push(text.diagnosis());
     }

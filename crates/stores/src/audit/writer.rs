@@ -1,23 +1,25 @@
 //! The thread that writes the audit log and the dispatch records. It runs jobs in order, and retries each audit log
 //! write until it succeeds.
 
-use super::dispatches::{DispatchOutput, DispatchTarget};
-use super::entry::AuditEntry;
-use super::handles::{AuditSenderState, SinkAuditState};
-use super::log_file::AuditLogError;
-use super::prepared::PreparedLinesFile;
-use super::shared_log::SharedAuditLog;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::Receiver;
 use std::thread;
 use std::time::Duration;
+
 use tailpost_clients::backoff::Backoff;
 use tailpost_core::position::Position;
 use tailpost_core::report::{Failure, log_failure};
 use tailpost_core::status::PipelineStatus;
 use tokio::sync::oneshot;
+
+use super::dispatches::{DispatchOutput, DispatchTarget};
+use super::entry::AuditEntry;
+use super::handles::{AuditSenderState, SinkAuditState};
+use super::log_file::AuditLogError;
+use super::prepared::PreparedLinesFile;
+use super::shared_log::SharedAuditLog;
 
 /// The first delay before a failed audit log write is retried. The delay doubles up to `MAX_RETRY_DELAY`.
 const FIRST_RETRY_DELAY: Duration = Duration::from_millis(100);

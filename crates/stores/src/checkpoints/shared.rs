@@ -36,8 +36,8 @@ pub enum SharedStoreError {
     #[error("{place} holds no checkpoint of pipeline `{pipeline}` any more: it was deleted or lost")]
     #[remedy(
         "restart tailpost with the same --state-dir, which continues at the slot's position (PostgreSQL) or from the \
-         copy in that directory (MySQL, MariaDB; with `exactly_once` it names the command for that). Or save an \
-         exported position with `tailpost position import --from FILE`"
+         copy in that directory (MySQL, MariaDB, MongoDB; with `exactly_once` it names the command for that). Or save \
+         an exported position with `tailpost position import --from FILE`"
     )]
     Vanished { place: String, pipeline: String },
     #[error("this instance is fenced: another instance of the pipeline now saves its checkpoint to {place}")]

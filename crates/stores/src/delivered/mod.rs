@@ -310,7 +310,7 @@ pub fn check_delivered_row_store(pipeline: &Pipeline) -> BoxFuture<'_, Option<Fi
                 .and(state.remove_documents(DocumentCollection::DeliveredRows, &[0]).await)
                 .err()?;
             return Some(Finding::warning(
-                "clean-up",
+                "cleanup",
                 diagnosis!("the delivery records cannot be listed or removed: {error}"),
             ));
         }
@@ -320,7 +320,7 @@ pub fn check_delivered_row_store(pipeline: &Pipeline) -> BoxFuture<'_, Option<Fi
             .err()?;
         let text =
             diagnosis!("the delivery records go to the state directory, where no other machine finds them: {error}");
-        Some(Finding::warning("clean-up", text))
+        Some(Finding::warning("cleanup", text))
     })
 }
 

@@ -1,13 +1,10 @@
 //! Finds traces in the stores that a pipeline file can reach: checkpoints from before a change of the file, and dead letters.
 
-use super::{EarlierRunTrace, FoundTraces, TraceOrigin};
-use crate::checkpoints::{Document, kafka};
-use crate::dead_letters::{DeadLetterCounter, DeadLetterLocation};
-use crate::shared::SharedStoreClient;
-use futures_util::future::join_all;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
+
+use futures_util::future::join_all;
 use tailpost_config as config;
 use tailpost_config::pipeline::NatsBucket;
 use tailpost_config::{
@@ -15,6 +12,11 @@ use tailpost_config::{
 };
 use tailpost_core::report::{Diagnosis, Failure, diagnosis};
 use tokio::time::timeout;
+
+use super::{EarlierRunTrace, FoundTraces, TraceOrigin};
+use crate::checkpoints::{Document, kafka};
+use crate::dead_letters::{DeadLetterCounter, DeadLetterLocation};
+use crate::shared::SharedStoreClient;
 
 /// How long a start waits for a store that it may never have used.
 const SEARCH_TIMEOUT: Duration = Duration::from_secs(5);

@@ -35,7 +35,8 @@ fn other_table() -> Diagnosis {
 
 fn no_delete() -> Diagnosis {
     diagnosis!(
-        "the user may not delete from the table, which `tailpost dlq purge` and the cleanup's delivery records need"
+        "the user may not delete from the table, so `tailpost dlq purge` fails, and the cleanup cannot remove its old \
+         delivery records; events are not affected"
     )
     .with_remedy("grant the user DELETE on it")
 }

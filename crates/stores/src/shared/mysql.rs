@@ -1,8 +1,8 @@
 //! The shared state in a table of MySQL or MariaDB.
 
-use super::{DocumentCollection, SharedStoreBackend, StoreContent, no_delete, no_primary, other_table};
-use rustls::ClientConfig;
 use std::sync::Arc;
+
+use rustls::ClientConfig;
 use tailpost_clients::mysql::account::query_user_at_host;
 use tailpost_clients::mysql::client::MysqlClient;
 use tailpost_clients::mysql::{MysqlClientError, accepts_writes, quote_string_literal};
@@ -11,6 +11,8 @@ use tailpost_config::{MysqlDsn, MysqlHost, StateTable};
 use tailpost_core::delivery::{DeliveryError, DeliveryErrorKind};
 use tailpost_core::report::finding::Finding;
 use tailpost_core::report::{Failure, diagnosis};
+
+use super::{DocumentCollection, SharedStoreBackend, StoreContent, no_delete, no_primary, other_table};
 
 const COLUMNS: &str = "(pipeline varchar(63) NOT NULL, kind varchar(32) NOT NULL, id bigint NOT NULL, owner varchar(64), \
                        document longtext, PRIMARY KEY (pipeline, kind, id)) \

@@ -2,15 +2,13 @@
 
 mod report;
 
-use super::{VerifyArguments, VerifyError, VerifyVerdict};
-use crate::cli::shared::progress::ProgressBar;
-use crate::cli::shared::signals::stop_on_signals;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
 use clap::Args;
 use globset::{Glob, GlobMatcher};
 use jiff::Timestamp;
 use report::{log_new_kind, print_report};
-use std::sync::Arc;
-use std::time::{Duration, Instant};
 use tailpost_config::Pipeline;
 use tailpost_config::syntax::quantity::parse_duration;
 use tailpost_core::report::Failure;
@@ -24,6 +22,10 @@ use tailpost_readers::read_back::{ReadPurpose, StartTimeByTopic, TargetReader, U
 use tailpost_readers::scan::{EventScan, ScanOutcome, ScannedEvent};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
+
+use super::{VerifyArguments, VerifyError, VerifyVerdict};
+use crate::cli::shared::progress::ProgressBar;
+use crate::cli::shared::signals::stop_on_signals;
 
 /// A shorter `--for` still waits this long for the start of the stream.
 const START_TIMEOUT: Duration = Duration::from_secs(10);

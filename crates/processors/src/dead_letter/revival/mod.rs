@@ -2,17 +2,19 @@
 
 mod old_wording;
 
-use super::context::{EventContext, IncompleteReason, RefusalKind};
-use super::event_position::PositionDetails;
-use super::masks::{self, AppliedMasks};
-use super::rows::RowChangeMetadata;
 use std::sync::Arc;
+
 use tailpost_config::{Pipeline, ProcessorConfig, SourceConfig};
 use tailpost_core::dead_letter::StoredEvent;
 use tailpost_core::dead_letter::dead_letter_headers::{CONTEXT, PREFIX, TABLE};
 use tailpost_core::event::{Change, ChangeEvent, LogMessage, ReplicationOrigin, SelectedAs};
 use tailpost_core::position::Lsn;
 use tailpost_core::report::Failure;
+
+use super::context::{EventContext, IncompleteReason, RefusalKind};
+use super::event_position::PositionDetails;
+use super::masks::{self, AppliedMasks};
+use super::rows::RowChangeMetadata;
 
 /// An event, and the processors that it still has to go through.
 #[derive(Debug)]

@@ -1,10 +1,11 @@
 //! Finds the subject of an event's schema in a registry.
 
+use tailpost_clients::schema_registry::SchemaCache;
+use tailpost_config::pipeline::RegistrySubjects;
+
 use super::field_text;
 use crate::field::{EventFields, FieldPath, FieldRegistry, FieldText};
 use crate::template::{CompiledTemplate, RenderOutcome};
-use tailpost_clients::schema_registry::SchemaCache;
-use tailpost_config::pipeline::RegistrySubjects;
 
 #[derive(Debug)]
 pub(super) struct RegistrySchemas {

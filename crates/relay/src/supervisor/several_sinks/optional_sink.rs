@@ -1,13 +1,8 @@
 //! Runs and restarts a sink that the source does not wait for: an optional sink or a member of a quorum.
 
-use super::fan_out::{ProgressCombiner, SinkChannels};
-use super::sink_progress::SinkIndex;
-use crate::relay::window::{InFlightWindow, WindowLimits};
-use crate::relay::{HaltError, RefusalSearchState, Relay, RelayEnd, RelayOutcome};
-use crate::supervisor::parts::PartsFactory;
-use crate::supervisor::pipeline_sink::PipelineSink;
 use std::mem;
 use std::sync::Arc;
+
 use tailpost_clients::backoff::Backoff;
 use tailpost_core::batch::LogBatch;
 use tailpost_core::position::Position;
@@ -18,6 +13,13 @@ use tailpost_stores::audit::AuditHandle;
 use tokio::sync::{mpsc, watch};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
+
+use super::fan_out::{ProgressCombiner, SinkChannels};
+use super::sink_progress::SinkIndex;
+use crate::relay::window::{InFlightWindow, WindowLimits};
+use crate::relay::{HaltError, RefusalSearchState, Relay, RelayEnd, RelayOutcome};
+use crate::supervisor::parts::PartsFactory;
+use crate::supervisor::pipeline_sink::PipelineSink;
 
 pub(in crate::supervisor) struct OptionalSink<P> {
     pub(in crate::supervisor) sink_index: SinkIndex,

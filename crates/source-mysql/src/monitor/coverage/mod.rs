@@ -3,17 +3,10 @@
 mod filters;
 mod outbox_columns;
 
-use self::filters::ReplicationFilters;
-use crate::assemble::tables::{SYSTEM_SCHEMAS, TABLE_TYPES};
-use crate::connection::endpoint::MysqlEndpoint;
-use crate::connection::role::ReplicationStatus;
-use crate::connection::server::{ServerVariables, quote_literal, table_patterns_to_sql_condition};
-use crate::error::MysqlError;
-use crate::history::schema;
-use crate::history::schema::TablePresence;
-pub(crate) use filters::run_first_supported_query;
 use std::sync::Arc;
 use std::time::Duration;
+
+pub(crate) use filters::run_first_supported_query;
 use tailpost_clients::mysql::client::MysqlClient;
 use tailpost_config as config;
 use tailpost_config::NamePattern;
@@ -26,6 +19,15 @@ use tailpost_source::select::ChangeSelector;
 use tailpost_source::table_coverage::{TableCoverageResult, describe_unselected_outbox, unselected_outbox_patterns};
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
+
+use self::filters::ReplicationFilters;
+use crate::assemble::tables::{SYSTEM_SCHEMAS, TABLE_TYPES};
+use crate::connection::endpoint::MysqlEndpoint;
+use crate::connection::role::ReplicationStatus;
+use crate::connection::server::{ServerVariables, quote_literal, table_patterns_to_sql_condition};
+use crate::error::MysqlError;
+use crate::history::schema;
+use crate::history::schema::TablePresence;
 
 /// Interval between two checks of the selected tables. DDL in the binlog also triggers a check; the interval catches
 /// changes that the binlog does not show.

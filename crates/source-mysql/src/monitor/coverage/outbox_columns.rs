@@ -64,10 +64,10 @@ fn zero_padded_column_warning(table: &ListedTable, name: &str, bytes: u32, nulla
             u64::from(bytes) * 2
         )
         .with_remedy(format!(
-            "if it holds the UUIDs of Hibernate 5, and keys and ids may change, run ALTER TABLE {table} MODIFY \
-             {column} VARBINARY({bytes}) {nullability}; UPDATE {table} SET {column} = LEFT({column}, 16) WHERE \
-             {column} = RPAD(LEFT({column}, 16), {bytes}, X'00'); ALTER TABLE {table} MODIFY {column} BINARY(16) \
-             {nullability}"
+            "leave it if consumers accept these keys and ids. If it holds the UUIDs of Hibernate 5, and you want to \
+             shorten them, run ALTER TABLE {table} MODIFY {column} VARBINARY({bytes}) {nullability}; UPDATE {table} \
+             SET {column} = LEFT({column}, 16) WHERE {column} = RPAD(LEFT({column}, 16), {bytes}, X'00'); ALTER TABLE \
+             {table} MODIFY {column} BINARY(16) {nullability}"
         )),
     }
 }

@@ -24,7 +24,7 @@ fn never_had() -> Diagnosis {
 
 fn were_purged() -> Diagnosis {
     diagnosis!("these transactions come after the start position and were purged")
-        .with_remedy("add their GTIDs to the start position to skip them")
+        .with_remedy("add their GTIDs to the start position to skip them; their events are then not sent")
 }
 
 /// The decision where to start reading the binlog.

@@ -12,6 +12,19 @@
 
 pub(crate) mod copy;
 
+use std::collections::HashMap;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use tailpost_clients::backoff::Backoff;
+use tailpost_core::failpoint;
+use tailpost_core::position::Lsn;
+use tailpost_core::report::{Diagnosis, Failure, RecoveryAction, diagnosis};
+use tailpost_core::status::SourceStatus;
+use tailpost_source::TableCoverageReport;
+use tailpost_source::select::ChangeSelector;
+use tokio::time::{Instant, sleep};
+
 use super::catalog::TableFacts;
 use super::coverage::PublicationCoverage;
 use super::journal::{AdoptionJournal, PendingTable};
@@ -22,17 +35,6 @@ use crate::error::PostgresError;
 use crate::open_writers::query_writer_xids;
 use crate::pgoutput::relation::RelationName;
 use crate::stream::starter::ReplicationStarter;
-use serde::{Deserialize, Serialize};
-use std::collections::HashMap;
-use std::time::Duration;
-use tailpost_clients::backoff::Backoff;
-use tailpost_core::failpoint;
-use tailpost_core::position::Lsn;
-use tailpost_core::report::{Diagnosis, Failure, RecoveryAction, diagnosis};
-use tailpost_core::status::SourceStatus;
-use tailpost_source::TableCoverageReport;
-use tailpost_source::select::ChangeSelector;
-use tokio::time::{Instant, sleep};
 
 /// The prefix of messages that hold a [`Marker`] as JSON.
 pub(crate) const MARKER_PREFIX: &str = "tailpost.adoption";

@@ -73,8 +73,8 @@ pub enum KafkaStoreError {
     )]
     #[remedy(
         "restart tailpost with the same --state-dir, which continues at the slot's position (PostgreSQL) or from the \
-         copy in that directory (MySQL, MariaDB). Or save an exported position with `tailpost position import --from \
-         FILE`"
+         copy in that directory (MySQL, MariaDB, MongoDB). Or save an exported position with `tailpost position \
+         import --from FILE`"
     )]
     Vanished { topic: String, pipeline: String },
     #[error("checkpoint `{key}` in topic `{topic}` is damaged ({reason})")]
