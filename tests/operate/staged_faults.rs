@@ -104,6 +104,7 @@ fn page_text(relay: &Relay, path: &str, from: &str, to: &str) -> Option<String> 
     let (html, _) = page.split_once(from)?.1.split_once(to)?;
     let html = html.edit_if_present("<code>", "`").edit_if_present("</code>", "`");
     let text: String = html.split('<').filter_map(|tag| Some(tag.split_once('>')?.1)).collect();
+    let text = text.edit_if_present("&lt;", "<").edit_if_present("&gt;", ">");
     Some(text.edit_if_present("&quot;", "\"").edit_if_present("&#39;", "'"))
 }
 

@@ -104,7 +104,7 @@ impl ReplicationClient {
     /// `command` is in the connection's encoding. The frames in `following` go out in the same write.
     ///
     /// # Errors
-    /// The server refuses to stream from the slot; see [`PostgresError::recovery_action`].
+    /// The server refuses to stream from the slot; see `fault` of [`PostgresError`].
     pub(crate) async fn start_replication(
         self,
         command: &[u8],
