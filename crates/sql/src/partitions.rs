@@ -1,4 +1,4 @@
-//! What a database must do, so that the cleanup can drop whole partitions.
+//! The cleanup drops whole partitions through the trait of this module.
 
 use async_trait::async_trait;
 use jiff::Timestamp;

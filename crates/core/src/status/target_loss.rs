@@ -49,7 +49,7 @@ pub enum TargetLoss {
     },
 }
 
-/// What the next process must know of one sink, so that its cleanup does not delete the last copy of an event.
+/// One sink's possible losses. They outlast a restart, so that the cleanup does not delete the last copy of an event.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct TargetLossState {
     pub sink: String,
