@@ -44,6 +44,13 @@ groups:
         annotations:
           summary: "Pipeline {{ $labels.pipeline }} skips events that its pipeline file no longer selects"
           description: "Put the prefix or table back into the pipeline file, or confirm the change by starting once with --accept-gap."
+      - alert: TailpostUnmarkedRows
+        expr: tailpost_marks_failing > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "Pipeline {{ $labels.pipeline }} does not mark the rows that it has delivered"
+          description: "tailpost status names the cause and the remedy. Events are not affected."
       - alert: TailpostKeptRows
         expr: tailpost_cleanup_kept_rows > 0
         labels: {severity: warning}

@@ -121,7 +121,7 @@ impl CleanupArguments {
         })
         .await
         .map_err(CleanupError::Log)?;
-        let counts = manual_cleanup.count_rows_not_marked_delivered().await?;
+        let counts = manual_cleanup.count_unnoted_rows().await?;
         for (table, rows) in &counts {
             self.print_unless_json(format!(
                 "{table}: {rows} {have} no record of {their} delivery\n",

@@ -8,7 +8,7 @@ use tailpost_source::{RecoveryOverride, SourceError};
 use tokio::sync::oneshot;
 
 use super::CleanupContext;
-use super::table::{ScanPosition, TableToClean};
+use super::table::{ScanPosition, StoredOutbox};
 
 /// Returns the trigger and the work, which ends at once if the trigger is dropped.
 pub fn prepare_delete_unpublished(context: CleanupContext) -> (DeleteUnpublishedTrigger, impl Future<Output = ()>) {
@@ -20,7 +20,7 @@ pub fn prepare_delete_unpublished(context: CleanupContext) -> (DeleteUnpublished
         if recovery != RecoveryOverride::Nothing || context.status.snapshot().totals.accepted_gaps > 0 {
             return tracing::warn!("`cleanup.delete_unpublished` gives up no rows at a start that accepts a gap");
         }
-        match Box::pin(mark_all_rows_deletable(&context)).await {
+        match Box::pin(note_all_rows_as_deletable(&context)).await {
             Ok(rows) => log_failure!(
                 warn,
                 diagnosis!("`cleanup.delete_unpublished` has given up the rows that are there now").with_remedy(
@@ -43,11 +43,11 @@ pub fn prepare_delete_unpublished(context: CleanupContext) -> (DeleteUnpublished
 }
 
 /// Leaves room for the notes of delivered rows. The rows that do not fit are counted as kept.
-async fn mark_all_rows_deletable(context: &CleanupContext) -> Result<usize, SourceError> {
+async fn note_all_rows_as_deletable(context: &CleanupContext) -> Result<usize, SourceError> {
     let mut connection = context.database.connect_to_tables().await?;
     let now_us = Timestamp::now().as_microsecond();
     let mut count = 0;
-    for table in TableToClean::load_all(&mut connection, &context.source, &context.cleanup)
+    for table in StoredOutbox::load_all(&mut connection, &context.source, &context.cleanup)
         .await?
         .into_iter()
         .flatten()
@@ -64,7 +64,7 @@ async fn mark_all_rows_deletable(context: &CleanupContext) -> Result<usize, Sour
                 };
                 context
                     .notes
-                    .mark_row_deletable(&table.fingerprints.named, times, &row.fingerprint);
+                    .note_row_as_deletable(&table.fingerprints.named, times, &row.fingerprint);
             }
             context.notes.flush().await;
         }

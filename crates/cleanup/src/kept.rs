@@ -17,9 +17,9 @@ use tailpost_sql::{TableConnection, TableDescription};
 use tokio_util::sync::CancellationToken;
 
 use super::replayed_rows::{ReplayedRowsError, ReplayedRowsFile, ReplayedSink, UnsentRowCounts};
-use super::table::TableToClean;
-use super::unmarked_rows::RowsNotMarkedDelivered;
-use super::{CleanupContext, OutboxCleaner, table_index, timestamp_ago};
+use super::table::StoredOutbox;
+use super::unnoted_rows::UnnotedRows;
+use super::{CleanupContext, MarksContext, OutboxCleaner, table_index, timestamp_ago};
 
 /// The most old rows of a table that are compared with the notes one by one.
 const MAX_COMPARED: u64 = 100_000;
@@ -29,9 +29,9 @@ impl OutboxCleaner {
     pub(crate) async fn count_and_report_old_undelivered_rows(
         &mut self,
         connection: &mut TableConnection,
-        tables: &[TableToClean],
+        tables: &[StoredOutbox],
     ) -> Result<(), SourceError> {
-        let mut unnoted = RowsNotMarkedDelivered::new(tables.to_vec())?;
+        let mut unnoted = UnnotedRows::new(tables.to_vec())?;
         let mut old_rows = Vec::new();
         let until = timestamp_ago(self.context.cleanup.after);
         for (at, cleaned) in tables.iter().enumerate() {
@@ -73,9 +73,9 @@ impl OutboxCleaner {
     /// Returns the other rows. All rows are older than `until`, or have no time.
     async fn turn_replayed_rows_into_notes(
         &mut self,
-        mut rows: RowsNotMarkedDelivered,
+        mut rows: UnnotedRows,
         until: Timestamp,
-    ) -> Result<RowsNotMarkedDelivered, SourceError> {
+    ) -> Result<UnnotedRows, SourceError> {
         // A command may have locked the file, so it is read on another thread.
         let file = self.context.replayed.clone();
         let sinks = run_blocking(move || file.read_sinks()).await;
@@ -93,7 +93,7 @@ impl OutboxCleaner {
             let result = file.retain_rows(&mut rows, &sinks, |row, lacking| {
                 let is_unsent = lacking.contains(&true);
                 if !is_unsent {
-                    notes.mark_row_deletable(&row.table.fingerprints.named, times, row.fingerprint);
+                    notes.note_row_as_deletable(&row.table.fingerprints.named, times, row.fingerprint);
                 }
                 is_unsent
             });
@@ -106,9 +106,7 @@ impl OutboxCleaner {
 
     fn report_undeleted_row_counts(&self, counts: &[(Arc<str>, u64)]) {
         let rows = counts.iter().map(|(_, count)| count).sum();
-        let options = self.context.replayed.sink_options().into_iter();
-        let replays = options.map(|sink| format!("`tailpost replay {} --kept{sink}`", self.arguments));
-        let replays = Vec::from_iter(replays).join(" and ");
+        let replays = self.context.replayed.replay_commands(&self.arguments);
         let tables = counts
             .iter()
             .take(MAX_NAMED_TABLES)
@@ -145,7 +143,7 @@ pub(crate) async fn run_blocking<T: Send + 'static>(work: impl FnOnce() -> T + S
 }
 
 /// The name and the count of each table whose count is not 0.
-fn nonzero_counts_by_table(tables: &[TableToClean], counts: impl Iterator<Item = u64>) -> Vec<(Arc<str>, u64)> {
+fn nonzero_counts_by_table(tables: &[StoredOutbox], counts: impl Iterator<Item = u64>) -> Vec<(Arc<str>, u64)> {
     let names = tables.iter().map(|cleaned| Arc::clone(&cleaned.table.name));
     names.zip(counts).filter(|(_, count)| *count > 0).collect()
 }
@@ -154,7 +152,7 @@ fn nonzero_counts_by_table(tables: &[TableToClean], counts: impl Iterator<Item =
 pub struct ManualCleanup {
     context: CleanupContext,
     connection: TableConnection,
-    rows: RowsNotMarkedDelivered,
+    rows: UnnotedRows,
     /// The tables whose rows were not yet copied into PostgreSQL's log before the scan.
     awaiting_copy: Vec<String>,
 }
@@ -167,11 +165,11 @@ impl ManualCleanup {
         mut report: impl FnMut(u64),
     ) -> Result<Self, SourceError> {
         let mut connection = context.database.connect_to_tables().await?;
-        let tables = TableToClean::load_all(&mut connection, &context.source, &context.cleanup).await?;
-        let mut tables: Vec<TableToClean> = tables.into_iter().collect::<Result<_, _>>()?;
+        let tables = StoredOutbox::load_all(&mut connection, &context.source, &context.cleanup).await?;
+        let mut tables: Vec<StoredOutbox> = tables.into_iter().collect::<Result<_, _>>()?;
         tables.retain(|cleaned| is_wanted(&cleaned.table.name));
         let awaiting_copy = connection.list_tables_awaiting_copy().await?;
-        let mut rows = RowsNotMarkedDelivered::new(tables)?;
+        let mut rows = UnnotedRows::new(tables)?;
         let until = timestamp_ago(context.cleanup.after);
         for at in 0..rows.tables.len() {
             rows.scan_table(
@@ -220,7 +218,7 @@ impl ManualCleanup {
     }
 
     /// Each table that has rows without a note, with their number.
-    pub async fn count_rows_not_marked_delivered(&mut self) -> Result<Vec<(Arc<str>, u64)>, SourceError> {
+    pub async fn count_unnoted_rows(&mut self) -> Result<Vec<(Arc<str>, u64)>, SourceError> {
         self.rows.exclude_delivered_rows(&mut self.context).await?;
         Ok(nonzero_counts_by_table(
             &self.rows.tables,
@@ -274,7 +272,7 @@ impl ManualCleanup {
 
 /// The rows without a note of their delivery, whatever their age.
 #[derive(Debug)]
-pub struct KeptRowSet(Mutex<RowsNotMarkedDelivered>);
+pub struct KeptRowSet(Mutex<UnnotedRows>);
 
 impl KeptRowSet {
     /// The set also has the rows that the pipeline has still to publish.
@@ -284,13 +282,21 @@ impl KeptRowSet {
             // Nothing is deleted here.
             (context.cleanup.cascade, context.cleanup.on_replica) = (true, true);
             let mut manual_cleanup = ManualCleanup::scan_old_rows(context, |_| true, drop).await?;
-            manual_cleanup.count_rows_not_marked_delivered().await?;
+            manual_cleanup.count_unnoted_rows().await?;
             manual_cleanup.connection.close().await;
             Ok(Self(Mutex::new(manual_cleanup.rows)))
         })
     }
 
-    fn lock_rows(&self) -> MutexGuard<'_, RowsNotMarkedDelivered> {
+    /// Adds the rows that are not marked as published to those that the cleanup keeps.
+    pub fn with_unmarked_rows(kept: Option<Self>, marks: &MarksContext) -> BoxFuture<'_, Result<Self, SourceError>> {
+        Box::pin(async move {
+            let kept = kept.map(|kept| kept.0.into_inner().unwrap_or_else(PoisonError::into_inner));
+            Ok(Self(Mutex::new(marks.add_unmarked_rows(kept).await?)))
+        })
+    }
+
+    fn lock_rows(&self) -> MutexGuard<'_, UnnotedRows> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 

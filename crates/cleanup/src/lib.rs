@@ -1,19 +1,21 @@
-//! Deletes delivered rows from the outbox tables.
+//! Marks and deletes the delivered rows of the outbox tables.
 //!
 //! A row can get into a table without coming through the log, so neither its age nor the checkpoint proves that it was
 //! delivered. Each row in the stream gets a receipt, the sinks sign it, and a signed receipt becomes a stored note. The
-//! cleanup deletes the rows of those notes, and only counts the others.
+//! rows of those notes are marked and deleted. The cleanup only counts the others.
 //!
-//! Begin with [`OutboxCleaner`], which runs beside the pipeline. [`ManualCleanup`] serves `tailpost cleanup`.
+//! Begin with [`RowMarker`] and [`OutboxCleaner`], which run beside the pipeline. [`ManualCleanup`] serves `tailpost
+//! cleanup`.
 
 mod delete_unpublished;
 mod kept;
+mod marks;
 mod partitions;
 mod preflight;
 mod replayed_rows;
 mod round;
 mod table;
-mod unmarked_rows;
+mod unnoted_rows;
 
 use std::any::Any;
 use std::collections::{HashMap, HashSet};
@@ -25,9 +27,10 @@ pub use delete_unpublished::prepare_delete_unpublished;
 use futures_util::future::BoxFuture;
 use jiff::Timestamp;
 pub use kept::{KeptRowSet, ManualCleanup};
+pub use marks::{MarksContext, ReplayMarksError, RowMarker, check_marks};
 pub use preflight::check_cleanup;
 pub use replayed_rows::{ReplayedRowsError, ReplayedRowsFile, ReplayedSink, UnsentRowCounts};
-use table::TableToClean;
+use table::StoredOutbox;
 use tailpost_clients::schema_registry::SchemaIdConfirmer;
 use tailpost_config::{CleanupConfig, Pipeline, SourceConfig};
 use tailpost_core::position::Position;
@@ -68,40 +71,41 @@ pub struct CleanupContext {
     status: Arc<PipelineStatus>,
 }
 
+/// Opens the notes of a pipeline that marks or deletes rows. Also returns the endless task that stores them.
+pub fn open_delivery_notes(
+    pipeline: &Pipeline,
+    state_dir: &Path,
+    status: &Arc<PipelineStatus>,
+) -> (Arc<DeliveryNotes>, BoxFuture<'static, ()>) {
+    let (partly_delivered, rows) = mpsc::channel(MAX_PARTLY_DELIVERED);
+    let (notes, keeping) = DeliveryNotes::new(pipeline, state_dir, status, partly_delivered);
+    let listing = ReplayedRowsFile::new(state_dir, pipeline).list_partly_delivered_rows(rows);
+    let keeping = async {
+        tokio::join!(keeping, listing);
+    };
+    (notes, Box::pin(keeping))
+}
+
 impl CleanupContext {
+    /// `None` if the pipeline has no cleanup.
     pub fn new(
         database: Arc<dyn SqlDatabase>,
         pipeline: &Pipeline,
         state_dir: &Path,
         status: &Arc<PipelineStatus>,
-    ) -> Option<(Self, BoxFuture<'static, ()>)> {
-        let source = pipeline.source.clone();
+        notes: &Arc<DeliveryNotes>,
+    ) -> Option<Self> {
         let cleanup = pipeline.cleanup.clone()?;
-        let status = Arc::clone(status);
-        let (partly_delivered, rows) = mpsc::channel(MAX_PARTLY_DELIVERED);
-        let (notes, keeping) = DeliveryNotes::new(pipeline, &cleanup, state_dir, &status, partly_delivered);
-        let replayed = ReplayedRowsFile::new(state_dir, pipeline);
-        let listing = replayed.clone().list_partly_delivered_rows(rows);
-        let keeping = async {
-            tokio::join!(keeping, listing);
-        };
-        Some((
-            Self {
-                source,
-                database,
-                rows_per_second: cleanup.rows_per_second.unwrap_or(MIN_ROWS_PER_SECOND),
-                cleanup,
-                notes,
-                schema_ids: SchemaIdConfirmer::new(pipeline),
-                replayed,
-                status,
-            },
-            Box::pin(keeping),
-        ))
-    }
-
-    pub fn delivered_row_store(&self) -> Arc<DeliveryNotes> {
-        Arc::clone(&self.notes)
+        Some(Self {
+            source: pipeline.source.clone(),
+            database,
+            rows_per_second: cleanup.rows_per_second.unwrap_or(MIN_ROWS_PER_SECOND),
+            cleanup,
+            notes: Arc::clone(notes),
+            schema_ids: SchemaIdConfirmer::new(pipeline),
+            replayed: ReplayedRowsFile::new(state_dir, pipeline),
+            status: Arc::clone(status),
+        })
     }
 
     /// Reads a note. A row whose record has a lost schema id does not count as delivered, so it is left out.
@@ -195,7 +199,7 @@ fn timestamp_ago(age: Duration) -> Timestamp {
 }
 
 /// The index of the table whose rows the log has under this name.
-fn table_index(tables: &[TableToClean], name: &str) -> Option<usize> {
+fn table_index(tables: &[StoredOutbox], name: &str) -> Option<usize> {
     tables
         .iter()
         .position(|cleaned| cleaned.table.matches_name_in_log(name))
@@ -287,7 +291,7 @@ impl OutboxCleaner {
     }
 
     async fn clean_tables(&mut self, connection: &mut TableConnection, due: Vec<NoteId>) -> Result<bool, SourceError> {
-        let tables = TableToClean::load_all(connection, &self.context.source, &self.context.cleanup).await?;
+        let tables = StoredOutbox::load_all(connection, &self.context.source, &self.context.cleanup).await?;
         let tables: Vec<_> = tables
             .into_iter()
             .flat_map(|table| table.inspect_err(|error| self.remember_failure(error)))

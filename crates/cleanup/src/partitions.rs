@@ -8,8 +8,8 @@ use tailpost_source::{SourceError, TableError};
 use tailpost_sql::{OldPartition, PartitionAttachment, TableConnection};
 use tokio::time::Instant;
 
-use super::table::TableToClean;
-use super::unmarked_rows::RowsNotMarkedDelivered;
+use super::table::StoredOutbox;
+use super::unnoted_rows::UnnotedRows;
 use super::{OutboxCleaner, timestamp_ago};
 
 impl OutboxCleaner {
@@ -17,7 +17,7 @@ impl OutboxCleaner {
     pub(crate) async fn drop_old_delivered_partitions(
         &mut self,
         connection: &mut TableConnection,
-        cleaned: &TableToClean,
+        cleaned: &StoredOutbox,
     ) -> Result<(), SourceError> {
         let table = &cleaned.table;
         let until = timestamp_ago(self.context.cleanup.after);
@@ -65,7 +65,7 @@ impl OutboxCleaner {
         Ok(())
     }
 
-    fn switch_to_row_deletes(&mut self, cleaned: &TableToClean) {
+    fn switch_to_row_deletes(&mut self, cleaned: &StoredOutbox) {
         if self.by_partition.remove(&cleaned.table.name).is_some() {
             self.postponed.clear();
         }
@@ -75,7 +75,7 @@ impl OutboxCleaner {
     async fn drop_partition_if_delivered(
         &mut self,
         connection: &mut TableConnection,
-        cleaned: &TableToClean,
+        cleaned: &StoredOutbox,
         partition: &mut OldPartition,
     ) -> Result<bool, SourceError> {
         let name = partition.name.clone();
@@ -134,12 +134,12 @@ impl OutboxCleaner {
     async fn find_rows_not_marked_delivered(
         &mut self,
         connection: &mut TableConnection,
-        cleaned: &TableToClean,
+        cleaned: &StoredOutbox,
         partition: &OldPartition,
-    ) -> Result<Option<RowsNotMarkedDelivered>, SourceError> {
+    ) -> Result<Option<UnnotedRows>, SourceError> {
         let mut alone = cleaned.clone();
         alone.table.quoted.clone_from(&partition.quoted);
-        let mut rows = RowsNotMarkedDelivered::new(vec![alone])?;
+        let mut rows = UnnotedRows::new(vec![alone])?;
         rows.scan_table(connection, 0, "TRUE", drop).await?;
         if !self.wait_for_checkpoint_at_log_end(connection).await? {
             return Ok(None);

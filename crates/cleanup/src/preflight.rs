@@ -7,7 +7,7 @@ use tailpost_source::progress::table_progress::with_progress;
 use tailpost_source::{SourceError, TableError, layouts};
 use tailpost_sql::{SqlDatabase, TableConnection};
 
-use super::table::TableToClean;
+use super::table::StoredOutbox;
 use super::timestamp_ago;
 
 const SUBJECT: &str = "cleanup";
@@ -24,7 +24,7 @@ pub async fn check_cleanup(database: &dyn SqlDatabase, pipeline: &Pipeline) -> V
         findings.extend(describe_rows_that_stay(pipeline, cleanup));
         for cleaned in with_progress(
             "checking the cleanup",
-            TableToClean::load_all(&mut connection, &pipeline.source, cleanup).await?,
+            StoredOutbox::load_all(&mut connection, &pipeline.source, cleanup).await?,
         ) {
             let cleaned = cleaned?;
             let layout = pipeline
@@ -91,7 +91,7 @@ fn sinks_may_miss_rows_warning(pipeline: &Pipeline) -> Option<String> {
 
 async fn check_table_for_cleanup(
     connection: &mut TableConnection,
-    cleaned: &TableToClean,
+    cleaned: &StoredOutbox,
     cleanup: &CleanupConfig,
     findings: &mut Vec<Finding>,
 ) -> Result<(), SourceError> {

@@ -1,12 +1,15 @@
 //! The rows without a note that a sink is known to have: a replay has sent them, or has found them in the target.
 //!
-//! Commands write this file. The pipeline adds the rows that only some sinks have refused, for the other sinks. The running pipeline turns its rows into notes, and `tailpost cleanup` deletes them.
+//! Commands write this file. The pipeline adds the rows that only some sinks have refused, for the other sinks. The
+//! running pipeline turns its rows into notes, and `tailpost cleanup` deletes them. The rows that need a mark have a
+//! table of their own.
 
 use std::fs::{self, OpenOptions};
 use std::io;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use rusqlite::{Connection, params};
 use tailpost_config::{Pipeline, SinkConfig};
@@ -18,7 +21,8 @@ use tailpost_stores::state_files::StateFileKind;
 use tokio::sync::mpsc;
 
 use super::kept::run_blocking;
-use super::unmarked_rows::{RowsNotMarkedDelivered, UnnotedRow};
+use super::marks::insert_row_to_mark;
+use super::unnoted_rows::{UnnotedRow, UnnotedRows};
 
 #[derive(Debug, thiserror::Error, Failure)]
 #[error("cannot use `{path}`, the list of the rows that replays have sent")]
@@ -42,9 +46,10 @@ pub struct ReplayedSink {
 }
 
 impl ReplayedSink {
-    /// The pipeline's leading sink; `None` if there is no cleanup, or the sink's acknowledgements prove nothing.
+    /// The pipeline's leading sink; `None` if no rows are marked or deleted, or the sink's acknowledgements prove nothing.
     pub fn leading(pipeline: &Pipeline) -> Option<Self> {
-        (pipeline.cleanup.is_some() && pipeline.sink.confirms_arrival()).then(|| Self::new(pipeline, &pipeline.sink))
+        (pipeline.tracks_delivered_rows() && pipeline.sink.confirms_arrival())
+            .then(|| Self::new(pipeline, &pipeline.sink))
     }
 
     fn checksums(&self) -> [u32; 2] {
@@ -79,6 +84,8 @@ pub struct ReplayedRowsFile {
     sinks: Vec<ReplayedSink>,
     /// Optional sinks count here too.
     has_several_sinks: bool,
+    has_cleanup: bool,
+    has_marks: bool,
 }
 
 impl ReplayedRowsFile {
@@ -88,17 +95,28 @@ impl ReplayedRowsFile {
             path: StateFileKind::ReplayedRows.path(state_dir, &pipeline.name),
             sinks: sinks.map(|sink| ReplayedSink::new(pipeline, sink)).collect(),
             has_several_sinks: !pipeline.further_sinks.is_empty(),
+            has_cleanup: pipeline.cleanup.is_some(),
+            has_marks: pipeline.marks.is_some(),
         }
     }
 
-    /// The `--sink` options of the replays that send a row to each sink that must have it. One sink needs no option.
-    pub(crate) fn sink_options(&self) -> Vec<String> {
-        let option = |sink: &ReplayedSink| format!(" --sink {}", quote_for_shell(&sink.id));
-        if self.has_several_sinks {
-            self.sinks.iter().map(option).collect()
-        } else {
-            vec![String::new()]
-        }
+    /// The commands that send the kept rows to each sink that must have them. One sink needs no `--sink`.
+    pub(crate) fn replay_commands(&self, arguments: &str) -> String {
+        let option = |sink: &ReplayedSink| {
+            self.has_several_sinks
+                .then(|| format!(" --sink {}", quote_for_shell(&sink.id)))
+        };
+        let commands = self.sinks.iter().map(|sink| {
+            format!(
+                "`tailpost replay {arguments} --kept{}`",
+                option(sink).unwrap_or_default()
+            )
+        });
+        Vec::from_iter(commands).join(" and ")
+    }
+
+    pub(crate) fn has_sink(&self, id: &str) -> bool {
+        self.sinks.iter().any(|sink| sink.id == id)
     }
 
     /// Each sink that must have a row, with the schemas of its replays.
@@ -127,18 +145,49 @@ impl ReplayedRowsFile {
         })
     }
 
-    /// `schema_refs` has the stored [`SchemaRefs`] of the rows' records.
+    /// Adds rows whose records the target has. `schema_refs` has the stored [`SchemaRefs`] of those records.
     pub fn add_rows<'a>(
         &self,
         sink: &ReplayedSink,
-        rows: impl IntoIterator<Item = RowDigest>,
+        rows: &[RowDigest],
         schema_refs: impl IntoIterator<Item = &'a [u8]>,
     ) -> Result<(), ReplayedRowsError> {
-        let mut rows = rows.into_iter().peekable();
-        if rows.peek().is_none() {
+        if rows.is_empty() {
             return Ok(());
         }
-        self.in_transaction(|file| insert_rows(file, sink.settings_checksum, rows, schema_refs))
+        self.in_transaction(|file| {
+            if self.has_marks {
+                rows.iter()
+                    .try_for_each(|row| insert_row_to_mark(file, &sink.id, row, true))?;
+            }
+            if self.has_cleanup {
+                insert_rows(file, sink.settings_checksum, rows, schema_refs)?;
+            }
+            Ok(())
+        })
+    }
+
+    /// Lets the cleanup delete the rows that a filter has dropped in a replay. They get no mark.
+    pub fn add_filtered_rows(&self, sink: &ReplayedSink, notes: &[DeliveryNote]) -> Result<(), ReplayedRowsError> {
+        let sections = notes.iter().flat_map(|note| &note.sections);
+        let rows = Vec::from_iter(sections.flat_map(|section| {
+            section
+                .filtered_fingerprints()
+                .map(|row| row.digest(&section.table.name))
+        }));
+        if rows.is_empty() {
+            return Ok(());
+        }
+        self.in_transaction(|file| insert_rows(file, sink.settings_checksum, &rows, []))
+    }
+
+    /// The same file, for a replay whose rows are only to be marked.
+    #[must_use]
+    pub fn without_cleanup(self) -> Self {
+        Self {
+            has_cleanup: false,
+            ..self
+        }
     }
 
     /// Lists each row for the sinks that have not refused it. A replay of its dead letters then completes the evidence.
@@ -150,7 +199,7 @@ impl ReplayedRowsFile {
                 log_failure!(
                     warn,
                     error = error,
-                    "the rows of some dead letters will stay after their replay"
+                    "the rows of some dead letters will stay as they are after their replay"
                 );
             }
         }
@@ -163,9 +212,16 @@ impl ReplayedRowsFile {
                     receipt.lock_refusing_sinks().clone(),
                     receipt.lock_schema_refs().clone(),
                 );
+                let row = [receipt.fingerprint.digest(&receipt.table.name)];
+                let has_no_skip =
+                    receipt.acknowledgements.load(Ordering::Relaxed) + refused_by.len() == self.sinks.len();
                 for sink in self.sinks.iter().filter(|sink| !refused_by.contains(&sink.id)) {
-                    let row = receipt.fingerprint.digest(&receipt.table.name);
-                    insert_rows(file, sink.id_checksum, [row], [schema_refs.0.as_slice()])?;
+                    if self.has_marks && has_no_skip {
+                        insert_row_to_mark(file, &sink.id, &row[0], false)?;
+                    }
+                    if self.has_cleanup {
+                        insert_rows(file, sink.id_checksum, &row, [schema_refs.0.as_slice()])?;
+                    }
                 }
             }
             Ok(())
@@ -180,13 +236,17 @@ impl ReplayedRowsFile {
                 .row_fingerprints()
                 .map(|fingerprint| fingerprint.digest(&section.table.name))
         });
-        self.add_rows(sink, rows, notes.iter().flat_map(DeliveryNote::distinct_schema_refs))
+        self.add_rows(
+            sink,
+            &Vec::from_iter(rows),
+            notes.iter().flat_map(DeliveryNote::distinct_schema_refs),
+        )
     }
 
     /// With `take_out`, the rows that a sink lacks leave `rows`.
     pub(crate) fn count_and_optionally_exclude_unsent_rows(
         &self,
-        rows: &mut RowsNotMarkedDelivered,
+        rows: &mut UnnotedRows,
         sinks: &[ReplayedSink],
         take_out: bool,
     ) -> Result<UnsentRowCounts, ReplayedRowsError> {
@@ -210,7 +270,7 @@ impl ReplayedRowsFile {
     /// `keeps` gets each row, and for each of the sinks whether it lacks the row.
     pub(crate) fn retain_rows(
         &self,
-        rows: &mut RowsNotMarkedDelivered,
+        rows: &mut UnnotedRows,
         sinks: &[ReplayedSink],
         mut keeps: impl FnMut(UnnotedRow<'_>, &[bool]) -> bool,
     ) -> Result<(), ReplayedRowsError> {
@@ -245,11 +305,17 @@ impl ReplayedRowsFile {
         }
     }
 
-    fn in_transaction<T>(&self, work: impl FnOnce(&Connection) -> rusqlite::Result<T>) -> Result<T, ReplayedRowsError> {
+    pub(crate) fn in_transaction<T>(
+        &self,
+        work: impl FnOnce(&Connection) -> rusqlite::Result<T>,
+    ) -> Result<T, ReplayedRowsError> {
         const BEGIN: &str = "BEGIN IMMEDIATE; CREATE TABLE IF NOT EXISTS replayed (sink INT, outbox TEXT, key BLOB, \
                              checksum BLOB, PRIMARY KEY (sink, outbox, key, checksum)) WITHOUT ROWID; \
                              CREATE TABLE IF NOT EXISTS arrived (sink INT, digest TEXT, PRIMARY KEY (sink, digest)) \
-                             WITHOUT ROWID; CREATE TABLE IF NOT EXISTS schemas (sink INT, stamps BLOB)";
+                             WITHOUT ROWID; CREATE TABLE IF NOT EXISTS schemas (sink INT, stamps BLOB); \
+                             CREATE TABLE IF NOT EXISTS to_mark (number INTEGER PRIMARY KEY AUTOINCREMENT, \
+                             digest TEXT, sink TEXT, is_new INT, seen_at INT DEFAULT 0, UNIQUE (digest, sink)); \
+                             CREATE TABLE IF NOT EXISTS dropped_marks (count INT)";
         let transact = || {
             let file = Connection::open(&self.path)?;
             file.execute_batch(BEGIN)?;
@@ -284,7 +350,7 @@ impl ReplayedRowsFile {
 fn insert_rows<'a>(
     file: &Connection,
     sink: u32,
-    rows: impl IntoIterator<Item = RowDigest>,
+    rows: &[RowDigest],
     schema_refs: impl IntoIterator<Item = &'a [u8]>,
 ) -> rusqlite::Result<()> {
     let mut insert = file.prepare_cached("INSERT INTO schemas SELECT ?1, ?2 EXCEPT SELECT * FROM schemas")?;
@@ -292,6 +358,6 @@ fn insert_rows<'a>(
         insert.execute(params![sink, schema_refs])?;
     }
     let mut insert = file.prepare_cached("INSERT OR IGNORE INTO arrived VALUES (?1, ?2)")?;
-    let mut rows = rows.into_iter();
-    rows.try_for_each(|RowDigest(row)| insert.execute(params![sink, row]).map(drop))
+    rows.iter()
+        .try_for_each(|RowDigest(row)| insert.execute(params![sink, row]).map(drop))
 }

@@ -13,7 +13,7 @@ use tailpost_sql::TableConnection;
 use tailpost_stores::delivered::{DeliveryNote, NoteId, NoteSection};
 use tokio::time::Instant;
 
-use super::table::{DeletedBatch, FoundRow, TableToClean};
+use super::table::{DeletedBatch, FoundRow, StoredOutbox};
 use super::{OutboxCleaner, table_index, timestamp_ago};
 
 /// A round has the rows for about this many seconds of deleting, because each round waits for a checkpoint.
@@ -23,7 +23,7 @@ const KEYS_IN_QUERY: usize = 1000;
 /// The application may update a row just before its DELETE, so a few statements without an effect mean nothing.
 const MAX_WITHOUT_EFFECT: u32 = 3;
 /// The log has a commit a moment before a query sees it. So a row that is not found keeps its note for this long.
-const VISIBILITY_DELAY: Duration = Duration::from_secs(10);
+pub(crate) const VISIBILITY_DELAY: Duration = Duration::from_secs(10);
 /// How long after `cleanup.after` a note waits for a table that is gone or cannot be read.
 const WITHOUT_TABLE: Duration = Duration::from_secs(7 * 24 * 3600);
 /// The time between two looks at rows that wait for the drop of their partition.
@@ -49,7 +49,7 @@ struct ClassifiedDeliveredRows<'a> {
 }
 
 struct RowsToDelete<'a> {
-    table: &'a TableToClean,
+    table: &'a StoredOutbox,
     columns: FingerprintColumns,
     times: RowTimes,
     rows: Vec<FoundRow>,
@@ -101,7 +101,7 @@ impl OutboxCleaner {
     pub(crate) async fn delete_due_rows(
         &mut self,
         connection: &mut TableConnection,
-        tables: &[TableToClean],
+        tables: &[StoredOutbox],
         due: Vec<NoteId>,
     ) -> Result<bool, SourceError> {
         let limit = (self.context.rows_per_second as usize * ROUND_SECONDS).min(MAX_ROWS);
@@ -156,7 +156,7 @@ impl OutboxCleaner {
     async fn load_and_classify_delivered_rows<'a>(
         &mut self,
         connection: &mut TableConnection,
-        tables: &'a [TableToClean],
+        tables: &'a [StoredOutbox],
         id: NoteId,
     ) -> Result<ClassifiedDeliveredRows<'a>, TableError> {
         let note = self.context.read_delivered_rows_with_valid_schemas(id).await?;
@@ -219,7 +219,7 @@ impl OutboxCleaner {
     async fn find_filtered_rows(
         &self,
         connection: &mut TableConnection,
-        table: &TableToClean,
+        table: &StoredOutbox,
         columns: &FingerprintColumns,
         section: &NoteSection,
     ) -> Result<Vec<RowFingerprint>, SourceError> {
@@ -243,7 +243,7 @@ impl OutboxCleaner {
     async fn classify_rows_as_old_kept_or_gone<'a>(
         &self,
         connection: &mut TableConnection,
-        table: &'a TableToClean,
+        table: &'a StoredOutbox,
         columns: FingerprintColumns,
         section: &NoteSection,
         visit: &mut ClassifiedDeliveredRows<'a>,
@@ -291,7 +291,7 @@ impl OutboxCleaner {
     }
 
     /// Reports the result of a batch. Returns the time after which its remaining rows are tried again.
-    fn report_deletion_and_choose_retry_delay(&mut self, cleaned: &TableToClean, deleted: &DeletedBatch) -> Duration {
+    fn report_deletion_and_choose_retry_delay(&mut self, cleaned: &StoredOutbox, deleted: &DeletedBatch) -> Duration {
         self.context
             .status
             .update_totals(|totals| totals.cleaned_rows += deleted.rows);

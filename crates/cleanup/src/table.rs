@@ -1,4 +1,4 @@
-//! An outbox table of the cleanup, and the statements that find and delete its rows.
+//! An outbox table, and the statements that find and delete its rows.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use tailpost_core::receipt::RowFingerprint;
 use tailpost_core::row::CellValue;
 use tailpost_source::channel::receipts::FingerprintColumns;
 use tailpost_source::{SourceError, TableError, TimeRange, layouts};
-use tailpost_sql::{DeleteOutcome, QueryRow, TableConnection, TableDescription, TimeColumn, join_with_and};
+use tailpost_sql::{QueryRow, TableConnection, TableDescription, TimeColumn, WriteOutcome, join_with_and};
 use tokio::time::{Instant, sleep_until};
 
 /// The number of rows that one query of a scan returns.
@@ -18,17 +18,18 @@ const PAGE_ROWS: usize = 10_000;
 const MAX_ATTEMPTS: usize = 200;
 
 #[derive(Debug, Clone)]
-pub(crate) struct TableToClean {
+pub(crate) struct StoredOutbox {
     pub(crate) table: TableDescription,
     pub(crate) fingerprints: FingerprintColumns,
     /// `None` if a row's age is that of its commit.
     pub(crate) time: Option<TimeColumn>,
     /// The SQL condition for the rows that are meant for this pipeline.
     pub(crate) ours: String,
+    gets_marks: bool,
 }
 
 /// A row that the table has now.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(crate) struct FoundRow {
     pub(crate) fingerprint: RowFingerprint,
     /// A number that changes when the row is replaced.
@@ -57,7 +58,7 @@ pub(crate) enum ScanPosition {
     Ended,
 }
 
-impl TableToClean {
+impl StoredOutbox {
     /// Each outbox table, or the reason why it cannot be cleaned up.
     pub(crate) async fn load_all(
         connection: &mut TableConnection,
@@ -88,6 +89,19 @@ impl TableToClean {
         Ok(cleaned)
     }
 
+    /// The marks need a row's time only to tell which rows share one.
+    pub(crate) fn for_marks(table: TableDescription, fields: &OutboxFields) -> Result<Self, TableError> {
+        table.require_readable_in_order()?;
+        let own = fields.fields_for_table(&table.table);
+        Ok(Self {
+            fingerprints: FingerprintColumns::choose_for_new_fingerprints(&table.table, fields, |_| true),
+            time: table.time_column(own.time_column, own.time_form, "").ok(),
+            ours: join_with_and([table.published.clone()]),
+            gets_marks: true,
+            table,
+        })
+    }
+
     fn new(table: TableDescription, fields: &OutboxFields, cleanup: &CleanupConfig) -> Result<Self, TableError> {
         table.require_readable_in_order()?;
         let own = fields.fields_for_table(&table.table);
@@ -104,6 +118,7 @@ impl TableToClean {
         });
         Ok(Self {
             fingerprints: FingerprintColumns::choose_for_new_fingerprints(&table.table, fields, |_| true),
+            gets_marks: own.marks.is_some(),
             time,
             ours: join_with_and([of_layout.transpose()?.flatten(), table.published.clone()]),
             table,
@@ -202,20 +217,21 @@ impl TableToClean {
         let mut deleted = DeletedBatch::default();
         for _ in 0..MAX_ATTEMPTS {
             let Some(part) = parts.pop() else { break };
-            let mut versions: Vec<String> = part.iter().map(|row| row.version.to_string()).collect();
-            versions.dedup();
-            let is_unchanged = format!("{} IN ({})", self.row_version_sql(columns), versions.join(", "));
+            let is_unchanged = self.same_version_sql(columns, part.iter());
             let keys = self.row_keys_sql_filter(columns, part.iter().map(|row| &row.fingerprint))?;
             match connection
                 .delete_rows(&self.table, &format!("({keys}) AND {is_unchanged}"))
                 .await?
             {
-                DeleteOutcome::Rows(0) => {
-                    deleted.is_without_effect = connection.count_rows(&self.table, &keys).await? == part.len() as u64;
+                WriteOutcome::Rows(0) => {
+                    // A row that has just got its mark is no sign of a rule against deleting.
+                    let remaining = join_with_and([Some(keys), self.gets_marks.then_some(is_unchanged)]);
+                    deleted.is_without_effect =
+                        connection.count_rows(&self.table, &remaining).await? == part.len() as u64;
                 }
-                DeleteOutcome::Rows(count) => deleted.rows += count,
-                DeleteOutcome::GaveWay => {}
-                DeleteOutcome::Refused(error) => {
+                WriteOutcome::Rows(count) => deleted.rows += count,
+                WriteOutcome::GaveWay => {}
+                WriteOutcome::Refused(error) => {
                     deleted.obstacle = Some(*error);
                     parts.extend(
                         part.chunks(part.len().div_ceil(2))
@@ -228,12 +244,23 @@ impl TableToClean {
         Ok(deleted)
     }
 
+    /// The SQL condition that no row was replaced since these were found.
+    pub(crate) fn same_version_sql<'r>(
+        &self,
+        columns: &FingerprintColumns,
+        rows: impl Iterator<Item = &'r FoundRow>,
+    ) -> String {
+        let mut versions = Vec::from_iter(rows.map(|row| row.version.to_string()));
+        versions.dedup();
+        format!("{} IN ({})", self.row_version_sql(columns), versions.join(", "))
+    }
+
     fn row_version_sql(&self, columns: &FingerprintColumns) -> String {
         self.table
             .row_version_sql(&[&columns.key[..], &columns.content].concat())
     }
 
-    fn row_keys_sql_filter<'p>(
+    pub(crate) fn row_keys_sql_filter<'p>(
         &self,
         columns: &FingerprintColumns,
         fingerprints: impl Iterator<Item = &'p RowFingerprint>,

@@ -51,14 +51,14 @@ pub use pipeline::{
     DeadLetterConfig, DeadLetterFile, DeadLetterStorage, DebeziumSchema, DeliveryConfig, DispatchOutputConfig,
     DocumentFormat, EncodingConfig, EncodingInput, Envelope, ErrorPolicies, ErrorPolicy, ExistingRows, FileSinkConfig,
     FilterConfig, GtidStart, HeaderNames, HostPort, HttpAuth, HttpBodyFormat, HttpMethod, HttpSinkConfig,
-    HttpStatusSet, KafkaConfig, KafkaLogin, KeyEncoding, MongodbSourceConfig, MongodbStart, MysqlSourceConfig,
-    MysqlStart, NatsBucket, NatsConfig, NatsLogin, OauthClient, OnFenced, OnMissing, OnNull, OnUpdate, OrderingConfig,
-    OutboxColumns, OutboxConfig, OversizedDeadLetter, PasswordSource, PayloadEncoding, Pipeline, PostgresSourceConfig,
-    PostgresStart, ProcessorConfig, PubsubConfig, QueueConfig, QueueSendConfig, QueueServers, QueueTarget,
-    RESERVED_HEADERS, RabbitmqConfig, RedisConfig, RedisDurability, RedisEntry, RedisSentinel, RedisTopology,
-    RedisTrim, RetryConfig, SchemaChoice, SchemaFormat, SchemaRegistration, SchemaRegistry, SharedStorage, SinkConfig,
-    SinkEncoding, SinkPayloadSource, SlotKind, SourceConfig, SslMode, StateTable, TableLayout, TlsSettings, TopicRule,
-    WebhookConfig, cluster_hash_tag,
+    HttpStatusSet, KafkaConfig, KafkaLogin, KeyEncoding, Mark, MarkValue, MarksConfig, MongodbSourceConfig,
+    MongodbStart, MysqlSourceConfig, MysqlStart, NatsBucket, NatsConfig, NatsLogin, OauthClient, OnFenced, OnMissing,
+    OnNull, OnUpdate, OrderingConfig, OutboxColumns, OutboxConfig, OversizedDeadLetter, PasswordSource,
+    PayloadEncoding, Pipeline, PostgresSourceConfig, PostgresStart, ProcessorConfig, PubsubConfig, QueueConfig,
+    QueueSendConfig, QueueServers, QueueTarget, RESERVED_HEADERS, RabbitmqConfig, RedisConfig, RedisDurability,
+    RedisEntry, RedisSentinel, RedisTopology, RedisTrim, RetryConfig, SchemaChoice, SchemaFormat, SchemaRegistration,
+    SchemaRegistry, SharedStorage, SinkConfig, SinkEncoding, SinkPayloadSource, SlotKind, SourceConfig, SslMode,
+    StateTable, TableLayout, TlsSettings, TopicRule, WebhookConfig, cluster_hash_tag,
 };
 use reader::{ConfigReader, UnlocatedFinding};
 pub use reload::PipelineFiles;

@@ -37,7 +37,7 @@ pub struct DeadLetter {
     pub schema_fields: Option<Bytes>,
     /// `Some` if the dead letter lacks the event's value.
     pub stub: Option<OmittedValue>,
-    /// The outbox row that the cleanup keeps until the event has arrived; `None` if there is no such row.
+    /// The outbox row that is marked or deleted when the event has arrived; `None` if there is no such row.
     pub row: Option<RowDigest>,
 }
 

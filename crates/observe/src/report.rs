@@ -13,8 +13,8 @@ use tailpost_core::report::{Diagnosis, diagnosis};
 use tailpost_core::skip::SkipReason;
 use tailpost_core::status::group_view::GroupView;
 use tailpost_core::status::{
-    BusyKey, KeptRows, NotReady, OldestEvent, PipelinePart, PipelineStatus, RestartWait, RetainedLog, SinkRetry,
-    SinkSnapshot, State,
+    BusyKey, KeptRows, MarkProgress, NotReady, OldestEvent, PipelinePart, PipelineStatus, RestartWait, RetainedLog,
+    SinkRetry, SinkSnapshot, State,
 };
 
 use super::problems::Problem;
@@ -72,6 +72,9 @@ pub struct PipelineReport {
     /// `None` without a cleanup, and before its first count. Older versions omit this field.
     #[serde(default)]
     pub kept_rows: Option<KeptRows>,
+    /// `None` without `marks`, and on a standby instance.
+    #[serde(default)]
+    pub marks: Option<MarkProgress>,
     /// When the pipeline last began a refill, in seconds since 1970.
     pub(crate) last_refill: Option<u64>,
     /// Number of stored dead letters that no replay has delivered, at the last count. Older versions omit this field.
@@ -378,6 +381,10 @@ impl PipelineReport {
         self.kept_rows.as_ref()?.text.clone()
     }
 
+    pub(crate) fn describe_unmarked_rows(&self) -> Option<Diagnosis> {
+        self.marks.as_ref()?.text.clone()
+    }
+
     /// Says that the pipeline has refilled a gap; `None` unless it did so in the day before `now`.
     pub(super) fn describe_recent_refill(&self, now: u64) -> Option<Diagnosis> {
         const DAY_SECONDS: u64 = 24 * 3600;
@@ -433,6 +440,7 @@ impl PipelineReport {
             left_out: s.left_out,
             left_out_earlier: s.left_out_earlier,
             kept_rows: s.kept_rows,
+            marks: s.marks,
             last_refill: (s.saved.as_ref()).and_then(|saved| u64::try_from(saved.last_refill_us()? / 1_000_000).ok()),
             open_dead_letters: s.open_dead_letters,
             open_after_give_up: s.open_dead_letters,
@@ -733,6 +741,7 @@ pub(super) mod tests {
         for pipeline in &mut report.pipelines {
             pipeline.sinks[0].busy_key = Some(BusyKey::default());
             pipeline.kept_rows = Some(KeptRows { rows: 0, text: None });
+            pipeline.marks = Some(MarkProgress::default());
             pipeline.backfill = Some(BackfillReport { rows: 1, total: None });
         }
         let mut found = BTreeSet::new();

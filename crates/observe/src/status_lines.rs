@@ -30,6 +30,8 @@ pub(super) enum Fact {
     DeadLetters,
     Skipped,
     LeftOut,
+    Marks,
+    UnmarkedRows,
     KeptRows,
     OldestUnpublished,
     OldestEvent,
@@ -69,6 +71,8 @@ impl Fact {
             Self::DeadLetters => "dead letters",
             Self::Skipped => "skipped",
             Self::LeftOut => "left out",
+            Self::Marks => "marks",
+            Self::UnmarkedRows => "unmarked rows",
             Self::KeptRows => "kept rows",
             Self::OldestUnpublished => "oldest unpublished",
             Self::OldestEvent => "oldest event",
@@ -165,6 +169,13 @@ pub(super) fn status_detail_lines(pipeline: &PipelineReport) -> Vec<StatusLine> 
     );
     say(Fact::Skipped, Some(format_counts_by_reason(&p.events.skipped)));
     say(Fact::LeftOut, p.left_out.as_ref().map(Diagnosis::line));
+    say(
+        Fact::Marks,
+        p.marks
+            .as_ref()
+            .map(|marks| format!("{} written, {} pending", marks.written, marks.pending)),
+    );
+    say(Fact::UnmarkedRows, p.describe_unmarked_rows().map(|found| found.line()));
     say(
         Fact::KeptRows,
         p.describe_rows_kept_by_cleanup().map(|found| found.line()),

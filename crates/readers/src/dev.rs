@@ -157,6 +157,7 @@ fn pipeline_for_dev(real: &Pipeline) -> Pipeline {
         commit_policy: real.commit_policy,
         restart: QUICK_RESTART,
         existing_rows: None,
+        marks: None,
         cleanup: None,
         ..pipeline_without_side_effects(real.clone(), "dev", &TemporaryReaderStart::LogEnd)
     };

@@ -37,9 +37,10 @@ pub(crate) fn pipeline_without_side_effects(
         dead_letter: pipeline
             .dead_letter
             .map(|config| DeadLetterConfig { notify: None, ..config }),
-        // A visit only reads these three settings, and starts no task for them.
+        // A visit only reads these four settings, and starts no task for them.
         backfill: pipeline.backfill,
         existing_rows: pipeline.existing_rows,
+        marks: pipeline.marks,
         cleanup: pipeline.cleanup,
         settings_checksum: pipeline.settings_checksum,
         further_sinks: Vec::new(),

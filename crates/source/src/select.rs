@@ -41,9 +41,9 @@ impl ChangeSelector {
             .without_state_tables(&config.state_tables)
     }
 
-    /// Whether the rows of an outbox must come with their keys, for the cleanup.
+    /// Whether the rows of an outbox must come with their keys, for the marks or the cleanup.
     pub fn needs_outbox_keys(&self) -> bool {
-        self.outbox_fields.is_row_cleanup_enabled()
+        self.outbox_fields.tracks_delivered_rows()
     }
 
     pub fn for_mysql(config: &config::MysqlSourceConfig) -> Self {

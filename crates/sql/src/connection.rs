@@ -1,4 +1,4 @@
-//! What an SQL database must do, so that its stored rows can be read and deleted.
+//! What an SQL database must do, so that its stored rows can be read, marked and deleted.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use tailpost_core::position::{DatabaseKind, HighestKeys, Horizon, LogCoordinates
 use tailpost_core::report::Diagnosis;
 use tailpost_source::{LogEnd, SourceError, SqlDialect, TableError};
 
-use super::{Partitions, TableDescription, TimeColumn};
+use super::{Partitions, RowUpdate, TableDescription, TimeColumn, UpdateRules};
 
 /// A row of a query's result. `None` is NULL. A binary value has the form in which its server sends it.
 pub type QueryRow = Vec<Option<Bytes>>;
@@ -29,13 +29,13 @@ pub async fn connect_and_query_log_end(database: &dyn SqlDatabase) -> Result<Log
     end
 }
 
-/// The end of a DELETE.
+/// The end of an UPDATE or a DELETE.
 #[derive(Debug)]
-pub enum DeleteOutcome {
+pub enum WriteOutcome {
     Rows(u64),
     /// The statement gave way to a lock of the application.
     GaveWay,
-    /// A constraint or a trigger keeps one of the rows.
+    /// A constraint or a trigger refuses the change of one of the rows.
     Refused(Box<SourceError>),
 }
 
@@ -119,7 +119,19 @@ pub trait SqlConnection: Send {
     ) -> Result<Vec<Option<String>>, SourceError>;
 
     /// Deletes the rows that meet the condition, in a transaction of its own.
-    async fn delete_rows(&mut self, table: &TableDescription, condition: &str) -> Result<DeleteOutcome, SourceError>;
+    async fn delete_rows(&mut self, table: &TableDescription, condition: &str) -> Result<WriteOutcome, SourceError>;
+
+    /// Runs the updates in their order, in one transaction of their own.
+    async fn update_rows(
+        &mut self,
+        table: &TableDescription,
+        updates: &[RowUpdate],
+    ) -> Result<WriteOutcome, SourceError>;
+
+    /// Lets the server check the privileges and the types of an update whose condition selects no row.
+    async fn rehearse_update(&mut self, table: &TableDescription, update: RowUpdate) -> Result<(), SourceError>;
+
+    async fn describe_update_rules(&mut self, table: &TableDescription) -> Result<UpdateRules, SourceError>;
 
     async fn close(self: Box<Self>) {}
 

@@ -1,4 +1,4 @@
-//! Reads and deletes the stored rows of an SQL database, for the backfill, the refill, the replay and the cleanup.
+//! Reads, marks and deletes the stored rows of an SQL database, for the backfill, the refill, the replay and the cleanup.
 //!
 //! Begin with [`SqlConnection`], which PostgreSQL and MySQL implement. [`SqlRows`] builds the backfill's contract on it.
 
@@ -7,6 +7,7 @@ pub mod bytea;
 mod cheap_queries;
 mod connection;
 mod explain;
+mod marks;
 mod partitions;
 mod queries;
 mod refill;
@@ -16,8 +17,9 @@ mod statements;
 mod table;
 pub mod type_name;
 
-pub use connection::{DeleteOutcome, QueryRow, SqlConnection, SqlDatabase, TableConnection, connect_and_query_log_end};
+pub use connection::{QueryRow, SqlConnection, SqlDatabase, TableConnection, WriteOutcome, connect_and_query_log_end};
 use explain::PlannedSort;
+pub use marks::{RowUpdate, SqlValue, TableMark, TableMarks, UpdateRules};
 pub use partitions::{OldPartition, PartitionAttachment, Partitions};
 pub use rows::SqlRows;
 pub use statements::{join_with_and, time_range_condition};

@@ -90,7 +90,7 @@ impl TableDescription {
     }
 
     /// The quoted names of these columns, joined by commas.
-    pub(crate) fn column_list_sql(&self, columns: &[usize]) -> String {
+    pub fn column_list_sql(&self, columns: &[usize]) -> String {
         let names: Vec<&str> = columns.iter().map(|at| self.columns[*at].quoted.as_str()).collect();
         names.join(", ")
     }
@@ -114,12 +114,20 @@ impl TableDescription {
         format!("SELECT {} FROM {}", values.join(", "), self.quoted)
     }
 
+    /// The table, for a statement that locks rows by their keys. InnoDB would read all of a small table, and wait for each row that the
+    /// application is inserting.
+    pub fn quoted_with_key_index(&self) -> String {
+        match self.key_index {
+            Some(index) => format!("{} FORCE INDEX ({index})", self.quoted),
+            None => self.quoted.clone(),
+        }
+    }
+
     /// A DELETE of the rows that a condition on their keys selects.
     pub fn delete_sql(&self, condition: &str) -> String {
         let table = &self.quoted;
-        match &self.key_index {
-            // InnoDB would read all of a small table, and wait for each row that the application is inserting.
-            Some(index) => format!("DELETE {table} FROM {table} FORCE INDEX ({index}) WHERE {condition}"),
+        match self.key_index {
+            Some(_) => format!("DELETE {table} FROM {} WHERE {condition}", self.quoted_with_key_index()),
             None => format!("DELETE FROM {table} WHERE {condition}"),
         }
     }

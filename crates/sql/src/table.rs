@@ -29,7 +29,7 @@ pub struct TableDescription {
     pub columns: Vec<CatalogColumn>,
     /// The indexes of the primary key's columns, in the key's order.
     pub key: Vec<usize>,
-    /// The index that a DELETE must be told to use; `None` if the server chooses well.
+    /// The index that an UPDATE or a DELETE must be told to use; `None` if the server chooses well.
     pub key_index: Option<&'static str>,
     /// The SQL condition without which the log leaves a row out.
     pub published: Option<String>,
@@ -186,6 +186,10 @@ impl TableDescription {
     /// The first column of the key, if the server counts it up by one for each row.
     pub(crate) fn counter_key(&self) -> Option<usize> {
         integer_key_column(&self.table).filter(|at| self.is_counter(*at))
+    }
+
+    pub fn counter_column(&self) -> Option<usize> {
+        (0..self.columns.len()).find(|at| self.is_counter(*at))
     }
 
     pub(crate) fn is_counter(&self, column: usize) -> bool {

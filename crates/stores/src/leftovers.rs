@@ -67,8 +67,8 @@ pub fn find_delivered_row_stores<'a>(
         let mut found = Vec::new();
         for mut notes in NoteStorage::all_for_pipeline(pipeline, state_dir) {
             let has_notes = match notes.list_ids().await {
-                // A pipeline without a cleanup needs no right to read notes.
-                Err(_) if pipeline.cleanup.is_none() => false,
+                // Only a pipeline that writes notes needs the privilege to read them.
+                Err(_) if !pipeline.tracks_delivered_rows() => false,
                 ids => !ids?.is_empty(),
             };
             let place = match &notes {

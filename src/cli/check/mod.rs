@@ -168,7 +168,7 @@ async fn collect_findings(
     findings.extend(mismatch.map(|text| Finding::bad("processors", text)));
     let dry_run = Box::pin(SampleRowDryRun::run(pipeline, has_failed)).await;
     findings.extend(dry_run.findings);
-    sources::check_rows(pipeline, beginning, &mut findings).await;
+    sources::check_rows(pipeline, state_dir, beginning, &mut findings).await;
     sources::insert_db_user_into_advice(&pipeline.source, &mut findings).await;
     findings.extend(delivered::check_delivered_row_store(pipeline).await);
     if is_first_start == Some(true) && !has_failed && pipeline.source.has_start_position() {

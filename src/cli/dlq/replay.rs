@@ -45,6 +45,7 @@ use super::sender::{LARGEST_GROUP, ReplayDelivery, ReplaySender};
 use crate::cli;
 use crate::cli::shared::output;
 use crate::cli::shared::progress::ProgressBar;
+use crate::cli::shared::replay_marks::mark_replayed_rows;
 use crate::cli::shared::signals::stop_on_signals;
 
 const REPLAY_OF: &str = "tailpost-replay-of";
@@ -205,6 +206,9 @@ pub(super) async fn run(
     }
     replayer.bar = None;
     replayer.close().await;
+    if replayer.counts.published > 0 && !arguments.dry_run {
+        mark_replayed_rows(pipeline, arguments.target.chosen.state_dir(), false).await;
+    }
     if let Err(error @ (DlqError::NotToBeSent { .. } | DlqError::Output(_))) = result {
         return Err(error);
     }
@@ -502,7 +506,7 @@ impl<'a, 'p> DeadLetterReplayer<'a, 'p> {
             return self.count_and_print_failure(id, &why);
         }
         self.counts.published += 1;
-        self.release_row_for_cleanup(sink, letter, &record);
+        self.list_delivered_row(sink, letter, &record);
         self.print_progress(format!("{id}\tpublished to {}\n", record.topic))?;
         marked.map_err(|error| DlqError::Unmarked {
             id,
@@ -510,8 +514,8 @@ impl<'a, 'p> DeadLetterReplayer<'a, 'p> {
         })
     }
 
-    /// Lets the cleanup delete the row of an event that has arrived where it belongs.
-    fn release_row_for_cleanup(&self, sink: usize, letter: &StoredDeadLetter, record: &Record) {
+    /// Lists the row of an event that has arrived where it belongs, so that it is marked and deleted.
+    fn list_delivered_row(&self, sink: usize, letter: &StoredDeadLetter, record: &Record) {
         let pipeline = &self.sinks[sink].pipeline;
         let row = letter
             .annotation_text(dead_letter_headers::ROW)
@@ -522,7 +526,7 @@ impl<'a, 'p> DeadLetterReplayer<'a, 'p> {
         let mut schema_refs = SchemaRefs::default();
         schema_refs.add_schemas_of(record);
         let file = ReplayedRowsFile::new(self.arguments.target.chosen.state_dir(), pipeline);
-        if let Err(error) = file.add_rows(&sink, [RowDigest(row.to_owned())], [schema_refs.0.as_slice()]) {
+        if let Err(error) = file.add_rows(&sink, &[RowDigest(row.to_owned())], [schema_refs.0.as_slice()]) {
             complain!("warning: {}", error.diagnosis().line());
         }
     }

@@ -1,5 +1,5 @@
-//! Tells the cleanup which rows the sink has: those that the replay has sent, and those that it has found in the
-//! target.
+//! Tells the marks and the cleanup which rows the sink has: those that the replay has sent, and those that it has found
+//! in the target.
 
 use std::collections::HashSet;
 use std::path::Path;
@@ -11,7 +11,7 @@ use tailpost_core::report::Diagnosis;
 use tailpost_readers::comparison::kept_rows::{TargetLook, find_kept_rows_in_target};
 use tailpost_readers::past_events::PastEventSelection;
 use tailpost_source::replay::SharedReplayFindings;
-use tailpost_stores::delivered::{DeliveryNote, DeliveryNotes};
+use tailpost_stores::delivered::DeliveryNotes;
 
 use super::ReplayError;
 use crate::cli::shared::progress::start_progress;
@@ -31,11 +31,13 @@ pub(super) struct ReplayEvidence {
 }
 
 impl ReplayEvidence {
-    /// `None` if there is no cleanup, or the leading sink's acknowledgements prove nothing.
-    pub(super) fn new(pipeline: &Pipeline, state_dir: &Path, is_dry_run: bool) -> Option<Self> {
-        Some(Self {
+    /// `None` if nothing needs the evidence, or the leading sink's acknowledgements prove nothing. The cleanup needs none
+    /// for a range of time, because most of its rows have their notes already.
+    pub(super) fn new(pipeline: &Pipeline, state_dir: &Path, is_range: bool, is_dry_run: bool) -> Option<Self> {
+        let file = ReplayedRowsFile::new(state_dir, pipeline);
+        (!is_range || pipeline.marks.is_some()).then_some(Self {
             sink: ReplayedSink::leading(pipeline)?,
-            file: ReplayedRowsFile::new(state_dir, pipeline),
+            file: if is_range { file.without_cleanup() } else { file },
             notes: Arc::new(DeliveryNotes::in_memory()),
             accepts_filtered: false,
             is_dry_run,
@@ -74,7 +76,7 @@ impl ReplayEvidence {
         let mut schemas = HashSet::new();
         let mut save = |found: &mut Vec<_>, schemas: &HashSet<Vec<u8>>| {
             let found = std::mem::take(found);
-            self.save_with(|file, sink| file.add_rows(sink, found, schemas.iter().map(Vec::as_slice)));
+            self.save_with(|file, sink| file.add_rows(sink, &found, schemas.iter().map(Vec::as_slice)));
         };
         let looking = find_kept_rows_in_target(pipeline, rows, start_progress, |table, fingerprint, schema_refs| {
             kept.remove(table, &fingerprint);
@@ -90,11 +92,9 @@ impl ReplayEvidence {
     }
 
     pub(super) fn save_acknowledged_rows(&mut self) {
-        let mut notes = self.notes.take_unwritten();
+        let notes = self.notes.take_unwritten();
         if self.accepts_filtered {
-            notes
-                .iter_mut()
-                .for_each(DeliveryNote::count_filtered_rows_as_delivered);
+            self.save_with(|file, sink| file.add_filtered_rows(sink, &notes));
         }
         self.save_with(|file, sink| file.add_notes(sink, &notes));
     }

@@ -40,6 +40,7 @@ use super::shared::coverage_gaps::{CommandVerbForms, RangeCoverageGaps};
 use super::shared::event_selection::{EventSelection, ReplayFrom};
 use super::shared::pipeline_choice::{OnePipelineArguments, narrow_pipeline_to_sink};
 use super::shared::progress::ProgressBar;
+use super::shared::replay_marks::mark_replayed_rows;
 use super::shared::signals::stop_on_signals;
 
 const WORDS: CommandVerbForms = CommandVerbForms {
@@ -62,8 +63,8 @@ pub(super) struct ReplayArguments {
     /// routing key or EXCHANGE/ROUTING_KEY.
     #[arg(long, value_name = "TARGET", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     to: Option<String>,
-    /// Send only the rows that the cleanup keeps, and that the target is not known to have. Implies --from rows
-    /// and --before-start. It needs no --since.
+    /// Send only the rows that the cleanup keeps or that lack their mark, and that the target is not known to have.
+    /// Implies --from rows and --before-start. It needs no --since.
     #[arg(long)]
     kept: bool,
     /// With --kept: let the cleanup also delete the rows that a filter drops. Their events are never sent.
@@ -145,9 +146,9 @@ impl ReplayArguments {
             .resolve_range_and_await_its_end()
             .await
             .map_err(ReplayError::Usage)?;
-        // A range of time is no evidence, because most of its rows have their notes already.
-        let mut evidence = ReplayEvidence::new(&pipeline, self.pipeline.state_dir(), self.dry_run)
-            .filter(|_| self.to.is_none() && (self.kept || ids.is_some()));
+        let is_range = !self.kept && ids.is_none();
+        let mut evidence = ReplayEvidence::new(&pipeline, self.pipeline.state_dir(), is_range, self.dry_run)
+            .filter(|_| self.to.is_none());
         // --where and --id drop events as a filter does.
         let drops_only_by_filters = ids.is_none() && selection.conditions.is_empty();
         if let Some(evidence) = &mut evidence {
@@ -166,7 +167,7 @@ impl ReplayArguments {
         let is_guarded = (ids.is_some() || self.kept) && !self.overwrite;
         let mut gaps = RangeCoverageGaps::new(WORDS, times, ids);
         let past = PublishHistory::from_checkpoint(&published, selection.before_start || self.kept);
-        let mut kept = self.read_rows_kept_by_cleanup(whole).await?;
+        let mut kept = self.read_kept_rows(whole).await?;
         let kept_rows = kept.as_ref().map(|(rows, _)| Arc::clone(rows));
         let place = selection.prefer_rows_after_refill(place, &published, &gaps);
         let origin = match place {
@@ -197,7 +198,12 @@ impl ReplayArguments {
             is_dry_run: self.dry_run,
         };
         let sink = pipeline.sink.id().to_owned();
-        let totals = self.send_events(pipeline, request, evidence.as_mut()).await?;
+        let totals = self.send_events(pipeline, request, evidence.as_mut()).await;
+        if evidence.as_ref().is_some_and(|evidence| evidence.saved.is_ok()) && !self.dry_run {
+            let has_all_rows = self.kept && drops_only_by_filters && totals.is_ok();
+            mark_replayed_rows(whole, self.pipeline.state_dir(), has_all_rows).await;
+        }
+        let totals = totals?;
         let code = summary.print(&sink, &totals, self.json);
         let Some(evidence) = evidence.filter(|_| !self.dry_run) else {
             return Ok(code);
@@ -218,7 +224,7 @@ impl ReplayArguments {
     async fn leave_out_rows_that_sink_has(
         &self,
         kept: &KeptRowSet,
-        context: &mut CleanupContext,
+        context: &mut Option<CleanupContext>,
         evidence: Option<&mut ReplayEvidence>,
         (pipeline, events): (&Pipeline, &PastEventSelection),
         gaps: &mut RangeCoverageGaps,
@@ -231,7 +237,9 @@ impl ReplayArguments {
         };
         // An operator who names events wants them sent.
         if events.ids.is_none() {
-            evidence.leave_out_listed_rows(kept, context).await?;
+            if let Some(context) = context {
+                evidence.leave_out_listed_rows(kept, context).await?;
+            }
             if kept.count() > 0
                 && let TargetLook::Unsupported(reason) = evidence
                     .leave_out_rows_in_target(kept, pipeline, events.clone())
@@ -368,19 +376,26 @@ impl ReplayArguments {
     }
 
     /// `None` without `--kept`.
-    async fn read_rows_kept_by_cleanup(
+    async fn read_kept_rows(
         &self,
         pipeline: &Pipeline,
-    ) -> Result<Option<(Arc<KeptRowSet>, CleanupContext)>, ReplayError> {
-        let context = sources::cleanup_of(pipeline, self.pipeline.state_dir(), &new_pipeline_status(pipeline));
-        let Some((context, keeping)) = context.filter(|_| self.kept) else {
+    ) -> Result<Option<(Arc<KeptRowSet>, Option<CleanupContext>)>, ReplayError> {
+        if !self.kept {
             return Ok(None);
-        };
-        let _keeping = AbortOnDropHandle::new(tokio::spawn(keeping));
+        }
         if self.selection.since.is_some() {
             complain!("note: kept rows from before --since are not sent");
         }
-        Ok(Some((Arc::new(KeptRowSet::read(context.clone()).await?), context)))
+        let (state_dir, mut kept) = (self.pipeline.state_dir(), None);
+        let (context, keeping) = sources::cleanup_of(pipeline, state_dir, &new_pipeline_status(pipeline)).unzip();
+        let _keeping = keeping.map(|keeping| AbortOnDropHandle::new(tokio::spawn(keeping)));
+        if let Some(context) = &context {
+            kept = Some(KeptRowSet::read(context.clone()).await?);
+        }
+        if let Some(marks) = sources::marks_of(pipeline, state_dir) {
+            kept = Some(KeptRowSet::with_unmarked_rows(kept, &marks).await?);
+        }
+        Ok(kept.map(|kept| (Arc::new(kept), context)))
     }
 }
 

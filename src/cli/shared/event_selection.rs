@@ -199,8 +199,8 @@ impl EventSelection {
             ReplayFrom::Log if needs_rows => {
                 "--time-column, --order-by, --no-rows-deleted and --kept have no effect on the log: give --from rows"
             }
-            _ if wants_kept_rows && pipeline.cleanup.is_none() => {
-                "--kept needs `cleanup` in the pipeline file: give --from rows instead"
+            _ if wants_kept_rows && !pipeline.tracks_delivered_rows() => {
+                "--kept needs `cleanup` or `marks` in the pipeline file: give --from rows instead"
             }
             place => return Ok(place),
         };

@@ -9,5 +9,6 @@ pub(super) mod option_values;
 pub(super) mod output;
 pub(super) mod pipeline_choice;
 pub(super) mod progress;
+pub(super) mod replay_marks;
 pub(super) mod signals;
 pub(super) mod temporary_files;

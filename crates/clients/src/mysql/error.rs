@@ -38,6 +38,12 @@ pub enum MysqlClientError {
     #[error("cannot authenticate to the server: {reason}")]
     #[remedy("check the password")]
     Authentication { reason: String },
+    #[error("the connection that writes the marks cannot log in to {address}: {reason}")]
+    #[remedy(
+        "run ALTER USER {ACCOUNT} IDENTIFIED WITH caching_sha2_password (MariaDB: ed25519 or mysql_native_password), \
+         and check ssl-ca and ssl-cert, which OpenSSL reads for this connection"
+    )]
+    WriterLogin { address: String, reason: String },
     #[error(transparent)]
     #[retry]
     Password(#[from] crate::password::PasswordError),
@@ -83,6 +89,7 @@ impl MysqlClientError {
             | Self::AuthenticationMethod { .. }
             | Self::ClearTextUnverified
             | Self::Authentication { .. }
+            | Self::WriterLogin { .. }
             | Self::Password(_) => true,
             Self::Tls { source, .. } => is_tls_protocol_error(source),
             Self::Server { source, .. } => matches!(

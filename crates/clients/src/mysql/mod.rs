@@ -4,6 +4,7 @@ pub mod account;
 pub mod client;
 mod error;
 pub mod packet;
+pub mod writer;
 
 pub use error::MysqlClientError;
 

@@ -11,7 +11,7 @@ use tailpost_core::time::time_format::TimeFormat;
 use self::referenced::{InspectedFields, ReferencedField};
 use super::lints::WrittenTemplate;
 use super::pipeline::{
-    AuditConfig, CleanupConfig, EventIdField, ProcessorConfig, SinkConfig, SourceConfig, TableLayout,
+    AuditConfig, CleanupConfig, EventIdField, MarksConfig, ProcessorConfig, SinkConfig, SourceConfig, TableLayout,
     column_names_match_loosely,
 };
 use super::syntax::pattern::OutboxPattern;
@@ -21,6 +21,7 @@ use super::syntax::pattern::OutboxPattern;
 pub struct OutboxFields {
     processors: Vec<ProcessorFields>,
     inspected: Vec<InspectedFields>,
+    marks: Option<MarksConfig>,
     cleanup: Option<CleanupConfig>,
     has_masks: bool,
     templates: Vec<WrittenTemplate>,
@@ -73,6 +74,7 @@ pub struct TableFields<'a> {
     pub aggregate: Option<&'a str>,
     /// Rows that differ in this column need no order among each other; `None` if no single column says that.
     pub ordering_key: Option<&'a str>,
+    pub marks: Option<&'a MarksConfig>,
 }
 
 impl OutboxFields {
@@ -80,7 +82,7 @@ impl OutboxFields {
         source: &SourceConfig,
         processors: &[ProcessorConfig],
         sinks: impl Iterator<Item = &'s SinkConfig>,
-        cleanup: Option<&CleanupConfig>,
+        (marks, cleanup): (Option<&MarksConfig>, Option<&CleanupConfig>),
         audit: Option<&AuditConfig>,
         templates: Vec<WrittenTemplate>,
     ) -> Self {
@@ -109,6 +111,7 @@ impl OutboxFields {
                 .iter()
                 .filter_map(|processor| referenced::fields_read_by_processor(processor, source))
                 .collect(),
+            marks: marks.cloned(),
             cleanup: cleanup.cloned(),
             templates,
             has_masks: processors
@@ -195,6 +198,7 @@ impl OutboxFields {
                 .map(|processor| processor.layout_options.clone())
                 .unwrap_or_default(),
             id: self.event_id_field(table.name_case, &table.schema, &table.name),
+            marks: self.marks.as_ref(),
             time_column,
             time_form,
             ordering_key: processor.and_then(|processor| processor.ordering_key.as_deref()),
@@ -204,9 +208,27 @@ impl OutboxFields {
         }
     }
 
-    /// Whether the pipeline deletes delivered rows, and so needs their keys.
-    pub fn is_row_cleanup_enabled(&self) -> bool {
-        self.cleanup.is_some()
+    /// Whether the pipeline marks or deletes delivered rows, and so needs their keys.
+    pub fn tracks_delivered_rows(&self) -> bool {
+        self.marks.is_some() || self.cleanup.is_some()
+    }
+
+    /// The key of the pipeline file that reads this column of an outbox; `None` if no key does.
+    pub fn find_setting_that_reads(&self, table: &Table, column: &str) -> Option<&str> {
+        let matches =
+            |pattern: &OutboxPattern| pattern.matches_table_with_case(table.name_case, &table.schema, &table.name);
+        let processor = self.processor_for_table(table.name_case, &table.schema, &table.name);
+        let of_outbox = processor
+            .into_iter()
+            .flat_map(|processor| processor.fields.iter().chain(&processor.delivery_fields));
+        let inspected = self
+            .inspected
+            .iter()
+            .filter(|inspected| inspected.tables.is_empty() || inspected.tables.iter().any(matches));
+        let mut fields = of_outbox.chain(inspected.flat_map(|inspected| &inspected.fields));
+        fields
+            .find(|field| field.reads_column(column))
+            .map(|field| field.setting.as_str())
     }
 
     /// Whether the table's rows come without the payload that their records need.
@@ -246,6 +268,8 @@ impl OutboxFields {
             Some((None, fields)) if fields.iter().any(|field| field.setting == "columns.payload") => {
                 fields.iter().filter(is_part).any(|field| field.reads_column(column))
             }
+            // A mark, and any trigger that it fires, must leave the fingerprint as it is.
+            Some((None, _)) if self.marks.is_some() => self.find_setting_that_reads(table, column).is_some(),
             // A sink's template may read any column.
             _ => true,
         }

@@ -13,6 +13,7 @@ mod destination;
 mod envelope;
 mod error_policies;
 mod facts;
+mod marks;
 mod processors;
 mod schema_registry;
 mod shared_stores;
@@ -42,6 +43,7 @@ pub use error_policies::{
     DeadLetterConfig, DeadLetterFile, DeadLetterStorage, ErrorPolicies, ErrorPolicy, OversizedDeadLetter, WebhookConfig,
 };
 pub(crate) use facts::CrossKeyCheckState;
+pub use marks::{Mark, MarkValue, MarksConfig};
 pub use processors::{
     AdditionalHeader, BinaryMode, BrokenRuleAction, Comparison, ConnectSchemaSource, DebeziumCloudEvent,
     DebeziumFormats, DecimalMode, EventIdField, FieldForm, FieldSource, FieldTest, FilterCondition, FilterConfig,
@@ -104,6 +106,7 @@ pub struct Pipeline {
     pub backfill: Option<BackfillConfig>,
     /// `None` if the file leaves it to the defaults. With `Publish`, `backfill` is set too.
     pub existing_rows: Option<ExistingRows>,
+    pub marks: Option<MarksConfig>,
     pub cleanup: Option<CleanupConfig>,
     /// Whether the pipeline refills a gap from the outbox's rows without an operator.
     pub refill: bool,
@@ -185,6 +188,19 @@ impl Pipeline {
         let further = self.further_sinks.iter();
         let counted = further.filter(move |further| further.required || counts_all && further.sink.confirms_arrival());
         std::iter::once(&self.sink).chain(counted.map(|further| &further.sink))
+    }
+
+    /// Whether the rows of delivered events are marked or deleted, so that their delivery must be recorded.
+    pub fn tracks_delivered_rows(&self) -> bool {
+        self.marks.is_some() || self.cleanup.is_some()
+    }
+
+    /// The number of sinks that must have a row's event before the row is marked as published, or deleted.
+    pub fn acknowledgements_per_row(&self) -> usize {
+        match self.commit_policy {
+            CommitPolicy::Quorum(size) if !self.does_cleanup_wait_for_every_sink() => size,
+            CommitPolicy::Quorum(_) | CommitPolicy::Required => self.sinks_counted_by_cleanup().count(),
+        }
     }
 
     /// Changes the effect of `register: true` in all encodings.

@@ -12,7 +12,7 @@ use super::processors::{self, order};
 use super::sink::{ParsedSink, SinkKind, check_and_prune_encodings, check_one_format_per_topic};
 use super::sinks::{self, ParsedSinks};
 use super::{
-    IGNORED, audit, backfill_replay_cleanup, define_ignored_deltaforge_key, delivery, envelope, schema_registry,
+    IGNORED, audit, backfill_replay_cleanup, define_ignored_deltaforge_key, delivery, envelope, marks, schema_registry,
     source, transactions,
 };
 use crate::OutboxFields;
@@ -20,7 +20,7 @@ use crate::key::{ConfigKey, ConfigValueParser, Section, ValueDescription, boolea
 use crate::pipeline::{
     AdditionalSink, AuditConfig, BackfillConfig, BackoffConfig, CheckpointConfig, CleanupConfig, CommitPolicy,
     DeadLetterConfig, DeadLetterStorage, DeliveryConfig, DispatchOutputConfig, ErrorPolicies, ErrorPolicy,
-    ExistingRows, ProcessorConfig, SinkConfig, SourceConfig,
+    ExistingRows, MarksConfig, ProcessorConfig, SinkConfig, SourceConfig,
 };
 use crate::reader::{ConfigReader, KeyLocation, ReadResult};
 
@@ -56,6 +56,8 @@ keys! {
             .with_documented_default("[see Backfill](../operate/backfill.md)"),
         /// Keeps published events in PostgreSQL's log for a [replay](#replay).
         replay: Option<Duration> = backfill_replay_cleanup::replay_retention_parser().optional().only_in_tailpost_files(),
+        /// [Marks each outbox row](#marks) as published, or as a dead letter.
+        marks: Option<MarksConfig> = marks::marks_parser().optional().only_in_tailpost_files(),
         /// [Deletes delivered rows](#cleanup) from the outbox tables.
         cleanup: Option<CleanupConfig> = backfill_replay_cleanup::cleanup_parser().optional().only_in_tailpost_files(),
         /// After lost log, [sends the gap's rows](../operate/gaps.md#refill-without-an-operator)
@@ -90,6 +92,7 @@ pub(super) struct PipelineSpec {
     pub(super) restart: BackoffConfig,
     pub(super) backfill: Option<BackfillConfig>,
     pub(super) existing_rows: Option<ExistingRows>,
+    pub(super) marks: Option<MarksConfig>,
     pub(super) cleanup: Option<CleanupConfig>,
     pub(super) refill: bool,
 }
@@ -169,11 +172,19 @@ fn build_spec(reader: &mut ConfigReader<'_>, keys: SpecKeys) -> ReadResult<Pipel
             reader.add_warning(at, text);
         }
     }
+    let required_sinks = further_sinks
+        .iter()
+        .filter(|further| further.required && commit_policy == CommitPolicy::Required);
+    let required_sinks = required_sinks.map(|further| &further.sink).chain([&sink]);
+    let marks = marks::resolve_marks(reader, keys.marks, &source, &processors, required_sinks);
     source.set_outbox_fields(OutboxFields::new(
         &source,
         &processors,
         all_sinks(),
-        cleanup.as_ref().ok().and_then(Option::as_ref),
+        (
+            marks.as_ref().ok().and_then(Option::as_ref),
+            cleanup.as_ref().ok().and_then(Option::as_ref),
+        ),
         keys.audit.value.as_ref().ok().and_then(Option::as_ref),
         Vec::from_iter(reader.facts.templates.iter().map(|(_, template)| template.clone())),
     ));
@@ -211,6 +222,7 @@ fn build_spec(reader: &mut ConfigReader<'_>, keys: SpecKeys) -> ReadResult<Pipel
         restart: keys.restart.value?,
         backfill: backfill?,
         existing_rows: keys.existing_rows.value?,
+        marks: marks?,
         cleanup: cleanup?,
         refill: keys.refill.value?,
     })

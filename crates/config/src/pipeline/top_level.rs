@@ -79,6 +79,7 @@ pub(crate) fn read_pipeline(reader: &mut ConfigReader<'_>, root: &DocumentNode) 
         restart: spec.restart,
         backfill: spec.backfill,
         existing_rows: spec.existing_rows,
+        marks: spec.marks,
         cleanup: spec.cleanup,
         refill: spec.refill,
         settings_checksum: 0,

@@ -1,4 +1,4 @@
-//! The evidence that one outbox row was delivered. The cleanup deletes no row without it.
+//! The evidence that one outbox row was delivered. No row is marked or deleted without it.
 
 mod schema_ref;
 
@@ -107,6 +107,27 @@ pub struct RowTimes {
     pub committed_us: i64,
 }
 
+/// What became of a row's event at one sink.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub enum RowOutcome {
+    Acknowledged,
+    /// The target dropped the record because of its id, which another event may have had.
+    Duplicate,
+    Skipped,
+    /// The dead letter is stored. Holds its error.
+    DeadLetter(Box<str>),
+}
+
+impl RowOutcome {
+    const MAX_ERROR_BYTES: usize = 1000;
+
+    /// Keeps the start of the error, as one line.
+    pub fn dead_letter(error: &str) -> Self {
+        let start = &error[..error.floor_char_boundary(Self::MAX_ERROR_BYTES)];
+        Self::DeadLetter(start.replace(char::is_control, " ").into())
+    }
+}
+
 /// Travels with a row's event to the sinks. Each sink signs it when its target has acknowledged the record.
 #[derive(Debug)]
 pub struct DeliveryReceipt {
@@ -114,6 +135,8 @@ pub struct DeliveryReceipt {
     pub fingerprint: RowFingerprint,
     pub times: RowTimes,
     pub signatures: AtomicUsize,
+    /// The signatures that stand for an acknowledgement. With `cleanup.delete_skipped`, a skip signs too.
+    pub acknowledgements: AtomicUsize,
     /// The ids of the sinks that have made a dead letter of the row's event.
     pub refused_by: Mutex<Vec<String>>,
     pub schema_refs: Mutex<SchemaRefs>,

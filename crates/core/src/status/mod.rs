@@ -36,7 +36,7 @@ use trace::tracer::Tracer;
 pub use self::access::RequiredAccess;
 pub use self::snapshot::{SinkSnapshot, StatusSnapshot};
 pub use self::stall::SourceEvidence;
-pub use self::stored_counts::{DeadLetterCounts, KeptRows, OutboxSize};
+pub use self::stored_counts::{DeadLetterCounts, KeptRows, MarkProgress, OutboxSize};
 pub use self::target_loss::{AcknowledgedWrites, ReplicationRisk, TargetLoss, TargetLossState, TargetLossStore};
 pub use self::totals::Totals;
 pub use self::waiting::{BusyKey, FailedAttempts, GiveUpRefusal, OldestEvent, PlannedGiveUp, WaitingEvent};
@@ -165,6 +165,7 @@ pub struct StatusFields {
     outbox_sizes: Vec<OutboxSize>,
     replay_kept_bytes: Option<u64>,
     kept_rows: Option<KeptRows>,
+    marks: Option<MarkProgress>,
     notes_bytes: Option<u64>,
     /// The start and the end of a part of the log that has no events, and was not worth a checkpoint.
     without_events: Option<(Position, Position)>,
@@ -319,6 +320,7 @@ impl PipelineStatus {
                 outbox_sizes: Vec::new(),
                 replay_kept_bytes: None,
                 kept_rows: None,
+                marks: None,
                 notes_bytes: None,
                 without_events: None,
             }),

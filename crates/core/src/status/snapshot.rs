@@ -83,6 +83,7 @@ pub struct StatusSnapshot {
     /// Bytes of log that PostgreSQL keeps for `replay.keep`.
     pub replay_kept_bytes: Option<u64>,
     pub kept_rows: Option<super::KeptRows>,
+    pub marks: Option<super::MarkProgress>,
     pub notes_bytes: Option<u64>,
 }
 
@@ -359,6 +360,7 @@ impl PipelineStatus {
             outbox_sizes: inner.outbox_sizes.clone(),
             replay_kept_bytes: inner.replay_kept_bytes,
             kept_rows: inner.kept_rows.clone(),
+            marks: inner.marks.clone(),
             notes_bytes: inner.notes_bytes,
         }
     }

@@ -29,7 +29,22 @@ pub struct KeptRows {
     pub text: Option<Diagnosis>,
 }
 
+/// How far the marks of the outbox rows are behind the delivery.
+#[derive(Debug, Clone, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+pub struct MarkProgress {
+    /// The rows that this process has marked.
+    pub written: u64,
+    pub pending: u64,
+    /// Why delivered rows stay unmarked; `None` if all is well.
+    pub text: Option<Diagnosis>,
+}
+
 impl PipelineStatus {
+    /// `None` if this instance marks no rows.
+    pub fn set_mark_progress(&self, marks: Option<MarkProgress>) {
+        self.lock_fields().marks = marks;
+    }
+
     /// Sets the last count; `None` if this instance does not count. Returns the count before.
     pub fn replace_undeleted_row_counts(&self, kept: Option<KeptRows>) -> Option<KeptRows> {
         std::mem::replace(&mut self.lock_fields().kept_rows, kept)

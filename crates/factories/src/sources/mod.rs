@@ -16,7 +16,7 @@ pub use source_factory::SourceFactory;
 use tailpost_backfill as backfill;
 use tailpost_backfill::{RowSampler, Rows};
 use tailpost_cleanup as cleanup;
-use tailpost_cleanup::CleanupContext;
+use tailpost_cleanup::{CleanupContext, MarksContext};
 use tailpost_config::dsn::DatabaseDsn;
 use tailpost_config::{Pipeline, SourceConfig};
 use tailpost_core::report::finding::{Finding, FindingLevel};
@@ -36,6 +36,7 @@ pub use tailpost_source_postgres::{
     ReplaySlot, Slot, TemporaryPublication, create_temporary_publication, inherit_last_event_end_lsn,
 };
 use tailpost_sql::SqlDatabase;
+use tailpost_stores::delivered::DeliveryNotes;
 
 /// All that each source adapter can do.
 pub trait Database: Source + SetupCheck + LogPositions + TemporaryReaders + Removal + OutboxSizes + TestEvents {}
@@ -102,10 +103,11 @@ pub fn open_row_sampler(config: &SourceConfig) -> BoxFuture<'_, Result<Box<dyn R
     Box::pin(async move { rows_of(config).open_sampler(config).await })
 }
 
-/// Adds the lines of `tailpost check` about the old rows, a refill and the cleanup to those about the database.
+/// Adds the lines of `tailpost check` about the old rows, a refill, the marks and the cleanup to those about the database.
 /// `beginning` is `None` if the checkpoint could not be read.
 pub fn check_rows<'a>(
     pipeline: &'a Pipeline,
+    state_dir: &'a Path,
     beginning: Option<&'a PositionOrTraces>,
     findings: &'a mut Vec<Finding>,
 ) -> BoxFuture<'a, ()> {
@@ -117,17 +119,36 @@ pub fn check_rows<'a>(
         of_new_tables.retain(|finding| beginning.is_some() || finding.verdict == FindingLevel::Bad);
         findings.extend(of_new_tables);
         findings.extend(backfill::check_refill(rows, pipeline, saved, findings).await);
+        if let Some(marks) = marks_of(pipeline, state_dir) {
+            findings.extend(cleanup::check_marks(&marks).await);
+        }
         if let Some(database) = sql_of(&pipeline.source) {
             findings.extend(cleanup::check_cleanup(&*database, pipeline).await);
         }
     })
 }
 
-/// Also returns the endless task that stores the delivery records. `None` if the pipeline has no cleanup.
+/// `None` if the pipeline has no marks.
+pub fn marks_of(pipeline: &Pipeline, state_dir: &Path) -> Option<MarksContext> {
+    MarksContext::new(sql_of(&pipeline.source)?, pipeline, state_dir)
+}
+
+/// `None` if the pipeline has no cleanup.
+pub fn cleanup_with_notes(
+    pipeline: &Pipeline,
+    state_dir: &Path,
+    status: &Arc<PipelineStatus>,
+    notes: &Arc<DeliveryNotes>,
+) -> Option<CleanupContext> {
+    CleanupContext::new(sql_of(&pipeline.source)?, pipeline, state_dir, status, notes)
+}
+
+/// The cleanup for a command, with the endless task that reads its delivery records.
 pub fn cleanup_of(
     pipeline: &Pipeline,
     state_dir: &Path,
     status: &Arc<PipelineStatus>,
 ) -> Option<(CleanupContext, BoxFuture<'static, ()>)> {
-    CleanupContext::new(sql_of(&pipeline.source)?, pipeline, state_dir, status)
+    let (notes, keeping) = cleanup::open_delivery_notes(pipeline, state_dir, status);
+    Some((cleanup_with_notes(pipeline, state_dir, status, &notes)?, keeping))
 }

@@ -73,6 +73,8 @@ pub enum AlertKind {
     NotCaptured,
     /// Events are skipped because the pipeline file selects less than the checkpoint did.
     LeftOut,
+    /// Delivered rows do not get their marks.
+    UnmarkedRows,
     /// The cleanup keeps old rows, because nothing shows that they were delivered.
     KeptRows,
     /// The pipeline has refilled a gap in the log within the last day.
@@ -96,13 +98,14 @@ pub enum AlertKind {
 }
 
 impl AlertKind {
-    pub const ALL: [Self; 19] = [
+    pub const ALL: [Self; 20] = [
         Self::Unreachable,
         Self::Failed,
         Self::Down,
         Self::Denied,
         Self::NotCaptured,
         Self::LeftOut,
+        Self::UnmarkedRows,
         Self::KeptRows,
         Self::Refilled,
         Self::Oplog,
@@ -126,6 +129,7 @@ impl AlertKind {
             Self::Denied => "denied",
             Self::NotCaptured => "not_captured",
             Self::LeftOut => "left_out",
+            Self::UnmarkedRows => "unmarked_rows",
             Self::KeptRows => "kept_rows",
             Self::Refilled => "refilled",
             Self::Oplog => "oplog",
@@ -244,6 +248,9 @@ fn raise_fault_alerts(p: &PipelineReport, now: u64, t: &AlertThresholds, mut ale
     }
     if let Some(text) = p.describe_events_left_out_by_config() {
         alert(AlertKind::LeftOut, text);
+    }
+    if let Some(text) = p.describe_unmarked_rows() {
+        alert(AlertKind::UnmarkedRows, text);
     }
     if let Some(text) = p.describe_rows_kept_by_cleanup() {
         alert(AlertKind::KeptRows, text);

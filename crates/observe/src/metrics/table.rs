@@ -377,6 +377,27 @@ pub(crate) const METRICS: &[Metric] = &[
         reading: MetricReading::Gauge(|s| Some(s.replay_kept_bytes? as f64)),
     },
     Metric {
+        name: "marks_written",
+        unit: "rows",
+        labels: &[],
+        help: "Outbox rows that were marked as published or as dead letters",
+        reading: MetricReading::Counter(|_, s, add| add(&[], s.marks.as_ref().map_or(0, |marks| marks.written))),
+    },
+    Metric {
+        name: "marks_pending",
+        unit: "rows",
+        labels: &[],
+        help: "Outbox rows that wait for their mark",
+        reading: MetricReading::Gauge(|s| Some(s.marks.as_ref()?.pending as f64)),
+    },
+    Metric {
+        name: "marks_failing",
+        unit: "0 or 1",
+        labels: &[],
+        help: "1 while delivered rows do not get their marks",
+        reading: MetricReading::Gauge(|s| Some(bool_as_gauge(s.marks.as_ref()?.text.is_some()))),
+    },
+    Metric {
         name: "cleanup_rows",
         unit: "rows",
         labels: &[],

@@ -21,6 +21,7 @@ pub(crate) fn rendered() -> BTreeMap<String, BTreeSet<String>> {
     let mut backfill = BackfillPosition::before_first_row(status.snapshot().saved.unwrap());
     backfill.total = Some(5);
     status.record_checkpoint_saved(&Position::Backfill(Box::new(backfill)));
+    status.set_mark_progress(Some(tailpost_core::status::MarkProgress::default()));
     status.replace_undeleted_row_counts(Some(tailpost_core::status::KeptRows { rows: 0, text: None }));
     status.set_delivered_row_store_bytes(0);
     status.set_replay_retained_bytes(Some(1 << 20));

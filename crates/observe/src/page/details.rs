@@ -123,6 +123,7 @@ fn remaining_status_lines(view: &PipelineView<'_>) -> Vec<StatusLine> {
         fact if SHOWN_ABOVE.contains(&fact) => false,
         Fact::Restarts => pipeline.restarts > 0,
         Fact::LeftOut => is_new(pipeline.left_out.clone()),
+        Fact::UnmarkedRows => is_new(pipeline.describe_unmarked_rows()),
         Fact::KeptRows => is_new(pipeline.describe_rows_kept_by_cleanup()),
         Fact::DeadLetters => is_new(pipeline.describe_open_dead_letters()),
         _ => true,

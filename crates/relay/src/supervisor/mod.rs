@@ -107,13 +107,21 @@ pub async fn run(
         stop: stop.clone(),
     };
     let notifier = span.in_scope(|| WebhookNotifier::start(&supervisor.pipeline, &status));
-    let result = supervisor.run().instrument(span.clone()).await;
+    let checking = upkeep::refuse_unsafe_marks(&supervisor.pipeline, &options.state_dir);
+    let result = match stop.run_until_cancelled(checking.instrument(span.clone())).await {
+        Some(Err(error)) => {
+            // The audit log's writer ends with its last handle.
+            drop(supervisor);
+            Err(error.into())
+        }
+        _ => supervisor.run().instrument(span.clone()).await,
+    };
     metric_tasks.shutdown().await;
     if options.once && result.is_ok() {
         stop.run_until_cancelled(maintenance.finish_pending_work().instrument(span.clone()))
             .await;
     }
-    maintenance.shutdown().await;
+    maintenance.shutdown().instrument(span.clone()).await;
     audit_ended.instrument(span.clone()).await;
     if let Some(notifier) = notifier {
         notifier.close().instrument(span.clone()).await;

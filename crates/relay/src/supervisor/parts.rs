@@ -35,7 +35,7 @@ pub trait PartsFactory: Send + Sync + 'static {
     /// Called when a session starts, with the checkpoint that it starts from.
     fn on_session_start(&self, _from: Option<&Position>) {}
 
-    /// The notes of delivered rows; `None` if nothing is cleaned up.
+    /// The notes of delivered rows; `None` if no rows are marked or deleted.
     fn delivery_notes(&self) -> Option<Arc<DeliveryNotes>> {
         None
     }

@@ -1,7 +1,7 @@
 //! Deletes rows without harm to the application's own rows and transactions.
 
 use tailpost_clients::mysql::MysqlClientError;
-use tailpost_sql::{DeleteOutcome, TableDescription};
+use tailpost_sql::{TableDescription, WriteOutcome};
 
 use super::MysqlTableConnection;
 use super::lock_watch::ER_LOCK_WAIT_TIMEOUT;
@@ -11,7 +11,7 @@ use crate::error::MysqlError;
 
 const ER_LOCK_DEADLOCK: u16 = 1213;
 const ER_LOCK_NOWAIT: u16 = 3572;
-const GAVE_WAY: [u16; 3] = [ER_LOCK_WAIT_TIMEOUT, ER_LOCK_DEADLOCK, ER_LOCK_NOWAIT];
+pub(super) const GAVE_WAY: [u16; 3] = [ER_LOCK_WAIT_TIMEOUT, ER_LOCK_DEADLOCK, ER_LOCK_NOWAIT];
 /// A foreign key's error with and without its name, and a trigger's SIGNAL.
 const ROW_MUST_STAY: [u16; 3] = [1451, 1217, 1644];
 
@@ -63,8 +63,7 @@ impl MysqlTableConnection {
     async fn lock_rows_without_waiting(&mut self, table: &TableDescription, condition: &str) -> Result<(), MysqlError> {
         const ACTION: &str = "lock delivered rows";
         let name = &table.quoted;
-        let index = table.key_index.map(|index| format!("FORCE INDEX ({index})"));
-        let rows = format!("{name} {} WHERE {condition}", index.unwrap_or_default());
+        let rows = format!("{} WHERE {condition}", table.quoted_with_key_index());
         self.client
             .query(ACTION, &format!("SELECT count(*) FROM {rows} FOR UPDATE NOWAIT"))
             .await?;
@@ -95,7 +94,7 @@ impl MysqlTableConnection {
         &mut self,
         table: &TableDescription,
         condition: &str,
-    ) -> Result<DeleteOutcome, MysqlError> {
+    ) -> Result<WriteOutcome, MysqlError> {
         const ACTION: &str = "delete delivered rows";
         let deleting = async {
             self.client.query(ACTION, "BEGIN").await?;
@@ -108,16 +107,16 @@ impl MysqlTableConnection {
             parse_first_row_cell(&count, 0, "ROW_COUNT()", "a number")
         };
         let error: MysqlError = match deleting.await {
-            Ok(rows) => return Ok(DeleteOutcome::Rows(rows)),
+            Ok(rows) => return Ok(WriteOutcome::Rows(rows)),
             Err(error) => error,
         };
         self.client.query(ACTION, "ROLLBACK").await?;
         match &error {
             MysqlError::Client(MysqlClientError::Server { source, .. }) if GAVE_WAY.contains(&source.code) => {
-                Ok(DeleteOutcome::GaveWay)
+                Ok(WriteOutcome::GaveWay)
             }
             MysqlError::Client(MysqlClientError::Server { source, .. }) if ROW_MUST_STAY.contains(&source.code) => {
-                Ok(DeleteOutcome::Refused(Box::new(error.into())))
+                Ok(WriteOutcome::Refused(Box::new(error.into())))
             }
             _ => Err(error),
         }

@@ -1,10 +1,11 @@
-//! Reads and deletes the rows of the selected tables.
+//! Reads, marks and deletes the rows of the selected tables.
 
 mod catalog;
 mod delete;
 mod lock_watch;
 mod long_query;
 mod swap_watch;
+mod update;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,6 +17,7 @@ use swap_watch::TableSwapDetector;
 use tailpost_backfill::LockWatch;
 use tailpost_clients::mysql::MysqlClientError;
 use tailpost_clients::mysql::client::MysqlClient;
+use tailpost_clients::mysql::writer::MysqlWriter;
 use tailpost_config as config;
 use tailpost_config::NamePattern;
 use tailpost_core::position::gtid::MariadbGtids;
@@ -27,7 +29,7 @@ use tailpost_core::report::{ACCOUNT, Diagnosis, Failure, diagnosis, log_failure}
 use tailpost_source::channel::horizons::HorizonWatch;
 use tailpost_source::select::ChangeSelector;
 use tailpost_source::{LogEnd, SourceError, SqlDialect, TableError};
-use tailpost_sql::{DeleteOutcome, QueryRow, SqlConnection, TableDescription, TimeColumn};
+use tailpost_sql::{QueryRow, RowUpdate, SqlConnection, TableDescription, TimeColumn, UpdateRules, WriteOutcome};
 use tokio::time::sleep;
 
 use super::connection::endpoint::MysqlEndpoint;
@@ -43,7 +45,7 @@ use crate::connection::role::{ReplicationRole, ReplicationStatus};
 const READ: &str = "read a table's rows";
 const COMMIT_POLL: Duration = Duration::from_millis(50);
 
-/// Values get the same text as in the binlog. READ COMMITTED keeps a DELETE from locking the gaps between rows, into which
+/// Values get the same text as in the binlog. READ COMMITTED keeps a write from locking the gaps between rows, into which
 /// the application inserts.
 const SETTINGS: [&str; 3] = [
     "SET NAMES utf8mb4",
@@ -55,6 +57,8 @@ const SETTINGS: [&str; 3] = [
 
 pub(crate) struct MysqlTableConnection {
     client: MysqlClient,
+    /// `None` until a row is marked.
+    writer: Option<MysqlWriter>,
     endpoint: MysqlEndpoint,
     facts: MysqlServerInfo,
     selector: ChangeSelector,
@@ -74,6 +78,7 @@ impl MysqlTableConnection {
         Ok(Self {
             selector: ChangeSelector::for_mysql(config).with_name_case(facts.variables.name_case()),
             client,
+            writer: None,
             endpoint,
             facts,
             swaps: TableSwapDetector::default(),
@@ -277,12 +282,32 @@ impl SqlConnection for MysqlTableConnection {
         Ok(self.search_foreign_keys(tables).await?)
     }
 
-    async fn delete_rows(&mut self, table: &TableDescription, condition: &str) -> Result<DeleteOutcome, SourceError> {
+    async fn delete_rows(&mut self, table: &TableDescription, condition: &str) -> Result<WriteOutcome, SourceError> {
         Ok(self.delete_in_transaction(table, condition).await?)
+    }
+
+    async fn update_rows(
+        &mut self,
+        table: &TableDescription,
+        updates: &[RowUpdate],
+    ) -> Result<WriteOutcome, SourceError> {
+        Ok(self.update_in_transaction(table, updates).await?)
+    }
+
+    async fn rehearse_update(&mut self, table: &TableDescription, update: RowUpdate) -> Result<(), SourceError> {
+        // No trigger fires without a row, and the binlog gets nothing.
+        self.update_rows(table, &[update]).await.map(drop)
+    }
+
+    async fn describe_update_rules(&mut self, table: &TableDescription) -> Result<UpdateRules, SourceError> {
+        Ok(self.query_update_rules(table).await?)
     }
 
     async fn close(self: Box<Self>) {
         self.client.close().await;
+        if let Some(writer) = self.writer {
+            writer.close().await;
+        }
     }
 
     fn can_hide_tables(&self) -> bool {

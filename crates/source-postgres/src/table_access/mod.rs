@@ -1,10 +1,11 @@
-//! Reads and deletes the rows of the selected tables. Every setting is local to a transaction, because a pooler may lend
-//! the session to other clients.
+//! Reads, marks and deletes the rows of the selected tables. Every setting is local to a transaction, because a pooler
+//! may lend the session to other clients.
 
 mod catalog;
 mod lock_watch;
 mod partitions;
 mod shared_log;
+mod write;
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -13,15 +14,15 @@ use std::time::Duration;
 use async_trait::async_trait;
 use lock_watch::PostgresLockWatch;
 use tailpost_backfill::LockWatch;
-use tailpost_clients::postgres::PostgresClientError;
 use tailpost_clients::postgres::login::{SettingScope, disable_timeouts_sql};
 use tailpost_config as config;
 use tailpost_core::position::{DatabaseKind, LogCoordinates, LogPosition, Position, RowsBeforeGap};
 use tailpost_source::select::ChangeSelector;
 use tailpost_source::{LogEnd, SourceError, SqlDialect, TableError};
-use tailpost_sql::{DeleteOutcome, Partitions, QueryRow, SqlConnection, TableDescription, TimeColumn};
+use tailpost_sql::{
+    Partitions, QueryRow, RowUpdate, SqlConnection, TableDescription, TimeColumn, UpdateRules, WriteOutcome,
+};
 use tokio::time::sleep;
-use tokio_postgres::error::SqlState;
 
 use super::connection::client::TEXT_SETTINGS;
 use super::connection::control::{ControlConnection, column_value, first_cell, parse_lsn};
@@ -296,31 +297,33 @@ impl SqlConnection for PostgresTableConnection {
         Ok(tables.iter().map(|table| keys.get(&*table.name).cloned()).collect())
     }
 
-    async fn delete_rows(&mut self, table: &TableDescription, condition: &str) -> Result<DeleteOutcome, SourceError> {
-        const ACTION: &str = "delete delivered rows";
-        let statement = table.delete_sql(condition);
-        self.control
-            .execute(READ, &self.begin_sql("ISOLATION LEVEL READ COMMITTED"))
-            .await?;
-        // The lock timeout is below the default `deadlock_timeout`, so no deadlock ends a statement of the application.
-        let statements = format!(
-            "SET LOCAL lock_timeout = '100ms'; SET LOCAL synchronous_commit = local; SET CONSTRAINTS ALL IMMEDIATE; {statement}"
+    async fn delete_rows(&mut self, table: &TableDescription, condition: &str) -> Result<WriteOutcome, SourceError> {
+        Ok(self
+            .write_in_transaction("delete delivered rows", &table.delete_sql(condition), &mut drop)
+            .await?)
+    }
+
+    async fn update_rows(
+        &mut self,
+        table: &TableDescription,
+        updates: &[RowUpdate],
+    ) -> Result<WriteOutcome, SourceError> {
+        Ok(self.update_in_transaction(table, updates).await?)
+    }
+
+    async fn rehearse_update(&mut self, table: &TableDescription, update: RowUpdate) -> Result<(), SourceError> {
+        let explain = format!(
+            "EXPLAIN {}",
+            update.to_sql(table, |value| value.to_literal(SqlDialect::Postgres))
         );
-        let deleted = self.control.for_each_row(ACTION, &statements, &mut drop).await;
-        // After an error, COMMIT rolls back.
-        self.control.execute(ACTION, "COMMIT").await?;
-        let code = match &deleted {
-            Err(PostgresError::Client(PostgresClientError::Server { source, .. })) => SqlState::from_code(&source.code),
-            _ => SqlState::SUCCESSFUL_COMPLETION,
-        };
-        match (deleted, code) {
-            (_, SqlState::LOCK_NOT_AVAILABLE) => Ok(DeleteOutcome::GaveWay),
-            (
-                Err(error),
-                SqlState::FOREIGN_KEY_VIOLATION | SqlState::RESTRICT_VIOLATION | SqlState::RAISE_EXCEPTION,
-            ) => Ok(DeleteOutcome::Refused(Box::new(error.into()))),
-            (deleted, _) => Ok(DeleteOutcome::Rows(deleted?)),
+        match self.write_in_transaction(write::MARK, &explain, &mut drop).await? {
+            WriteOutcome::Refused(error) => Err(*error),
+            WriteOutcome::Rows(_) | WriteOutcome::GaveWay => Ok(()),
         }
+    }
+
+    async fn describe_update_rules(&mut self, table: &TableDescription) -> Result<UpdateRules, SourceError> {
+        Ok(self.query_update_rules(table).await?)
     }
 
     async fn list_tables_awaiting_copy(&mut self) -> Result<Vec<String>, SourceError> {

@@ -85,9 +85,9 @@ impl BatchSender {
         self.share.read_size_bytes()
     }
 
-    /// Unpacks the rows of the tables that have a layout, and gives receipts to the rows that are cleaned up.
+    /// Unpacks the rows of the tables that have a layout, and gives receipts to the rows that are marked or deleted.
     pub fn set_outbox_fields(&mut self, fields: &OutboxFields) {
-        self.receipts = fields.is_row_cleanup_enabled().then(|| RowFingerprinter::new(fields));
+        self.receipts = fields.tracks_delivered_rows().then(|| RowFingerprinter::new(fields));
         self.run_history = RunHistoryRecorder::new(fields);
         self.unpacker = LayoutUnpacker::new(fields);
     }

@@ -154,6 +154,7 @@ impl RowFingerprinter {
                 committed_us: event.commit_time_us,
             },
             signatures: 0.into(),
+            acknowledgements: 0.into(),
             refused_by: Mutex::default(),
             schema_refs: Mutex::default(),
         })

@@ -103,6 +103,23 @@ pub enum TableError {
          writes the outbox on this server, set `cleanup.on_replica: true`"
     )]
     Replica,
+    #[error("rows are not marked on a server that replicates from another server, because the two copies would differ")]
+    #[remedy("point the DSN at the primary, or remove a replication channel that is no longer used, or remove `marks`")]
+    MarksOnReplica,
+    #[error("marking a row of `{table}` would change its column `{column}`, which {usage}")]
+    #[remedy("{remedy}")]
+    MarkChangesEvent {
+        table: String,
+        column: String,
+        usage: String,
+        remedy: &'static str,
+    },
+    #[error("the value for `{column}` in `marks` does not fit table `{table}`: {}", reason.cause())]
+    UnfitMark {
+        table: String,
+        column: String,
+        reason: Diagnosis,
+    },
     #[error("no row of `{table}` is deleted, because the foreign key {key} may then delete or change other rows")]
     #[remedy("drop that key, or set `cleanup.cascade: true` if that is wanted")]
     Cascades { table: String, key: String },
@@ -178,6 +195,9 @@ impl TableError {
             | Self::NoRows { .. }
             | Self::ReadOnly
             | Self::Replica
+            | Self::MarksOnReplica
+            | Self::MarkChangesEvent { .. }
+            | Self::UnfitMark { .. }
             | Self::Cascades { .. }
             | Self::Undeletable { .. }
             | Self::Unseen { .. }

@@ -26,14 +26,14 @@ enum Paging {
 pub(crate) struct KeyQuery<'a> {
     planned: &'a TableToBackfill,
     /// The expressions that are selected after the columns of the order.
-    more: &'static [&'static str],
+    more: Vec<String>,
     paging: Paging,
     /// The value in the order's first column after which the previous page began.
     previous_start: Option<String>,
 }
 
 impl<'a> KeyQuery<'a> {
-    pub(crate) fn new(planned: &'a TableToBackfill, more: &'static [&'static str]) -> Self {
+    pub(crate) fn new(planned: &'a TableToBackfill, more: Vec<String>) -> Self {
         Self {
             planned,
             more,
@@ -53,7 +53,7 @@ impl<'a> KeyQuery<'a> {
         let TableToBackfill { table, order, .. } = self.planned;
         let all_keys = format!(
             "{} WHERE {} ORDER BY {}",
-            table.select_sql(&order.columns, self.more),
+            table.select_sql(&order.columns, &Vec::from_iter(self.more.iter().map(String::as_str))),
             self.planned.remaining_rows_sql_filter(after),
             table.order_by_sql(&order.columns),
         );

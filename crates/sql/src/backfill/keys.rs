@@ -15,12 +15,21 @@ use super::key_query::{KeyQuery, PAGE_ROWS};
 use crate::backfill::plan::TableToBackfill;
 use crate::{QueryRow, TableConnection};
 
+/// Added to the age of a marked row. No transaction is that old.
+const MARKED_AGE: i64 = 1 << 32;
+
 /// The age of a row's transaction, the number of its statement there, and the row's place in its file.
-const WRITTEN: [&str; 3] = [
-    "age(xmin)",
-    "cmin",
-    "((ctid::text::point)[0] * 65536 + (ctid::text::point)[1])::int8",
-];
+///
+/// A mark overwrites all three. But rows are marked in the order of their delivery, so the marked rows come first, in the order
+/// of their marks.
+fn written_sql(marked: Option<&str>) -> Vec<String> {
+    let marked = marked.unwrap_or("FALSE");
+    vec![
+        format!("age(xmin) + CASE WHEN {marked} THEN {MARKED_AGE} ELSE 0 END"),
+        "cmin".to_owned(),
+        "((ctid::text::point)[0] * 65536 + (ctid::text::point)[1])::int8".to_owned(),
+    ]
+}
 
 /// A row that is next to be read.
 pub(crate) struct RowKey {
@@ -36,7 +45,7 @@ struct SortedRow {
     key: Vec<String>,
     /// Its values in the columns of the order.
     values: Vec<String>,
-    /// The values of [`WRITTEN`]; zeros on other servers.
+    /// The values of [`written_sql`]; zeros on other servers.
     written: [i64; 3],
 }
 
@@ -68,7 +77,10 @@ impl<'a> KeyPageReader<'a> {
             .filter(|_| planned.table.dialect == SqlDialect::Postgres);
         Self {
             planned,
-            query: KeyQuery::new(planned, if telling.is_some() { &WRITTEN } else { &[] }),
+            query: KeyQuery::new(
+                planned,
+                telling.map_or_else(Vec::new, |_| written_sql(planned.marked.as_deref())),
+            ),
             telling,
             after: planned.after.clone(),
             done,
@@ -155,7 +167,11 @@ impl<'a> KeyPageReader<'a> {
         if has_one_writer || !self.planned.table.has_integer_key() {
             group.sort_by_key(|row| {
                 let [age, statement, place] = row.written;
-                ((!is_one_transaction).then_some(Reverse(age)), statement, place)
+                (
+                    Reverse((!is_one_transaction || age > i32::MAX.into()).then_some(age)),
+                    statement,
+                    place,
+                )
             });
         }
         let is_new = |row: &SortedRow| !self.done.contains(&row.identity.low_64_bits_be());

@@ -51,7 +51,7 @@ impl RowOrder {
         time: Option<usize>,
         wanted: &str,
     ) -> Result<Self, SourceError> {
-        let counter = (0..table.columns.len()).find(|at| table.is_counter(*at));
+        let counter = table.counter_column();
         let mut best = counter.or(time).filter(|_| table.selection == SelectedAs::Outbox);
         if let Some(at) = best.filter(|at| !table.key.contains(at) && (counter.is_some() || table.has_integer_key())) {
             let with_null = format!("{wanted} AND {} IS NULL", table.columns[at].quoted);

@@ -14,7 +14,7 @@ use super::order::RowOrder;
 use crate::backfill::replay::build_wanted_rows_condition;
 use crate::refill::migration::has_rows_older_than_counter;
 use crate::refill::rows::uncertain_rows_condition;
-use crate::{TableConnection, TableDescription, TimeColumn, join_with_and};
+use crate::{TableConnection, TableDescription, TableMarks, TimeColumn, join_with_and};
 
 const NAME_THE_TIME: &str = "name the column with the event's time in `columns.timestamp` of the outbox processor, or \
                              with --time-column";
@@ -33,6 +33,8 @@ pub(crate) struct TableToBackfill {
     pub(crate) has_known_order: bool,
     /// The column that gives a replayed event its time.
     pub(crate) time: Option<TimeColumn>,
+    /// The SQL condition for the rows with a mark; `None` if the table gets no marks.
+    pub(crate) marked: Option<String>,
     /// Whether a mask hides a column of the order.
     pub(crate) is_masked: bool,
     pub(crate) seal: Option<CursorCipher>,
@@ -148,6 +150,7 @@ pub(super) async fn plan_table(
 ) -> Result<TableToBackfill, SourceError> {
     table.require_readable_in_order()?;
     let fields = plan.source.outbox_fields().fields_for_table(&table.table);
+    let marks = TableMarks::in_use(&table, &fields);
     let named_time = plan.replay_settings().and_then(|replay| replay.time_column.as_deref());
     let time = table.time_column(
         named_time.unwrap_or(fields.time_column),
@@ -166,7 +169,7 @@ pub(super) async fn plan_table(
         (None, None) => match &plan.purpose {
             BackfillPurpose::Refill(pipeline, before) => {
                 let time = time.ok();
-                let uncertain = uncertain_rows_condition(&table, time.as_ref(), before);
+                let uncertain = uncertain_rows_condition(&table, time.as_ref(), marks.as_ref(), before);
                 let order_by = named_order(pipeline, |pattern| pattern_matches_table(pattern, &table));
                 (time, uncertain, order_by)
             }
@@ -203,6 +206,7 @@ pub(super) async fn plan_table(
     };
     let mut planned = TableToBackfill {
         is_masked: cursor_cipher::is_any_column_masked(processors, &table.table, &order.names),
+        marked: marks.map(|marks| marks.marked_sql(&table)),
         seal: CursorCipher::new(processors),
         time: time.filter(|_| plan.replay_settings().is_some()),
         after: Vec::new(),

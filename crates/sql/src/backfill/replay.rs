@@ -12,7 +12,7 @@ use tailpost_source::replay::{ReplayedTable, truncate_to_second};
 use tailpost_source::{SourceError, TimeRange};
 
 use super::plan::pattern_matches_table;
-use crate::{TableConnection, TableDescription, TimeColumn, join_with_and};
+use crate::{TableConnection, TableDescription, TableMarks, TimeColumn, join_with_and};
 
 /// Clocks may differ by this much. No zone is this near to UTC.
 const CLOCK_SKEW: SignedDuration = SignedDuration::from_mins(10);
@@ -113,7 +113,7 @@ pub(crate) async fn build_wanted_rows_condition(
         spent,
         is_purged: may_have_purged_wanted_rows(replay, connection, table, fields, &earlier).await?,
         has_fewer_rows_than_backfill_sent: before_start > 0
-            && has_fewer_rows_than_backfill_sent(replay, connection, table, time).await?,
+            && has_fewer_rows_than_backfill_sent(replay, connection, table, fields, time).await?,
         has_backfill_selection_changed: before_start > 0 && has_backfill_selection_changed(replay),
         lacks_zone: table.lacks_time_zone(time),
         is_behind_commits: !replay.past.wants_earlier
@@ -136,14 +136,32 @@ fn has_backfill_selection_changed(replay: &RowReplay) -> bool {
     used.is_some() && used != replay.backfill.as_ref().map(checksum_of_row_selection)
 }
 
+/// The backfill's condition, as it was before the pipeline marked the rows that it chose. `None` if it has none.
+fn chosen_by_backfill_sql(replay: &RowReplay, table: &TableDescription, fields: &TableFields<'_>) -> Option<String> {
+    let condition = replay.backfill.as_ref()?.condition.clone()?;
+    let started_us = replay
+        .past
+        .table_added_at_us(&table.table)
+        .unwrap_or(replay.past.run.started_us);
+    Some(match TableMarks::in_use(table, fields).filter(|_| started_us > 0) {
+        Some(marks) => format!(
+            "{} OR {}",
+            join_with_and([Some(condition)]),
+            marks.marked_since_sql(table, started_us)
+        ),
+        None => condition,
+    })
+}
+
 /// Whether the backfill's condition chooses fewer old rows than the backfill has sent.
 async fn has_fewer_rows_than_backfill_sent(
     replay: &RowReplay,
     connection: &mut TableConnection,
     table: &TableDescription,
+    fields: &TableFields<'_>,
     time: &TimeColumn,
 ) -> Result<bool, SourceError> {
-    let condition = replay.backfill.as_ref().and_then(|backfill| backfill.condition.clone());
+    let condition = chosen_by_backfill_sql(replay, table, fields);
     let (Some(_), Some((first, last)), Some(ended_us)) = (
         &condition,
         table_history(replay, table).backfilled,
@@ -243,12 +261,12 @@ fn unpublished_old_rows_sql_filter(
             time,
             truncate_to_second(or_start(first_us)),
         ));
-    } else if let Some(BackfillConfig { tables, condition, .. }) = backfill {
+    } else if let Some(BackfillConfig { tables, .. }) = backfill {
         let is_listed = added_us.is_some()
             || tables.is_empty()
             || tables.iter().any(|pattern| pattern_matches_table(pattern, table));
         let wanted = if is_listed {
-            join_with_and([condition.clone()])
+            join_with_and([chosen_by_backfill_sql(replay, table, fields)])
         } else {
             "FALSE".to_owned()
         };

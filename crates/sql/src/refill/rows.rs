@@ -9,7 +9,7 @@ use tailpost_core::row::CellValue;
 use tailpost_source::{SourceError, TimeRange};
 
 use crate::backfill::plan::TableToBackfill;
-use crate::{ColumnUse, TableConnection, TableDescription, TimeColumn, join_with_and};
+use crate::{ColumnUse, TableConnection, TableDescription, TableMarks, TimeColumn, join_with_and};
 
 /// No zone is further from UTC.
 const FURTHEST_ZONE: SignedDuration = SignedDuration::from_hours(14);
@@ -20,13 +20,23 @@ const CLOCK_SKEW: SignedDuration = SignedDuration::from_mins(10);
 pub(crate) fn uncertain_rows_condition(
     table: &TableDescription,
     time: Option<&TimeColumn>,
+    marks: Option<&TableMarks>,
     before: &RowsBeforeGap,
 ) -> Option<String> {
+    let by_key = higher_keys_condition(table, before.keys.of(|name| table.matches_name_in_log(name)));
     if let Some(xid) = before.xid {
         // A row has only the lower 32 bits of its transaction id.
-        return Some(format!("age(xmin) BETWEEN 0 AND age('{}'::xid)", xid as u32));
+        let is_recent = format!("age(xmin) BETWEEN 0 AND age('{}'::xid)", xid as u32);
+        // A marked row has the transaction id of its mark, which also shows that the row was read.
+        let is_unmarked_or_new = marks.map(|marks| {
+            format!(
+                "NOT {} OR {}",
+                marks.marked_sql(table),
+                by_key.as_deref().unwrap_or("FALSE")
+            )
+        });
+        return Some(join_with_and([Some(is_recent), is_unmarked_or_new]));
     }
-    let by_key = higher_keys_condition(table, before.keys.of(|name| table.matches_name_in_log(name)));
     let since = before
         .time_us
         .and_then(|micros| Timestamp::from_microsecond(micros).ok());

@@ -10,7 +10,7 @@ use crate::checkpoints::{CheckpointError, CheckpointStore};
 #[derive(Debug)]
 pub struct StoreWithNotes<S> {
     pub store: S,
-    /// `None` if the pipeline has no cleanup.
+    /// `None` if the pipeline neither marks nor deletes rows.
     pub notes: Option<Arc<DeliveryNotes>>,
 }
 

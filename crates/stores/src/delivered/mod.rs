@@ -1,7 +1,9 @@
-//! The notes of delivered outbox rows. The cleanup deletes only rows that have a note.
+//! The notes of delivered outbox rows. Only a row that has a note is marked or deleted.
+//!
+//! The marks and the cleanup have separate notes, and each removes its own when its work is done.
 //!
 //! Notes are kept beside the checkpoint, and are written before it. If that fails or takes long, the delivery goes on,
-//! and the rows stay in their table.
+//! and the rows stay as they are.
 
 mod checkpoint;
 mod note;
@@ -19,11 +21,11 @@ pub use checkpoint::StoreWithNotes;
 use futures_util::future::BoxFuture;
 pub use note::{DeliveryNote, NoteId, NoteSection};
 use store_task::{DeliveryNoteStoreTask, NoteRequest};
-use tailpost_config::{CheckpointConfig, CleanupConfig, CommitPolicy, Pipeline};
+use tailpost_config::{CheckpointConfig, Pipeline};
 use tailpost_core::acks::Acks;
 use tailpost_core::delivery::DeliveryError;
 use tailpost_core::position::Position;
-use tailpost_core::receipt::{DeliveryReceipt, FingerprintedTable, RowFingerprint, RowTimes};
+use tailpost_core::receipt::{DeliveryReceipt, FingerprintedTable, RowFingerprint, RowOutcome, RowTimes};
 use tailpost_core::report::diagnosis;
 use tailpost_core::report::finding::Finding;
 use tailpost_core::status::PipelineStatus;
@@ -46,7 +48,9 @@ pub struct DeliveryNotes {
     counted_sinks: usize,
     /// Takes the rows of which some sinks have made a dead letter, and which all other sinks have acknowledged.
     partly_delivered: mpsc::Sender<Arc<DeliveryReceipt>>,
-    pub deletes_skipped_rows: bool,
+    has_cleanup: bool,
+    has_marks: bool,
+    deletes_skipped_rows: bool,
     unwritten: Mutex<UnwrittenNotes>,
     requests: mpsc::Sender<NoteRequest>,
     is_slow: AtomicBool,
@@ -55,7 +59,10 @@ pub struct DeliveryNotes {
 #[derive(Debug, Default)]
 struct UnwrittenNotes {
     notes: Vec<DeliveryNote>,
-    /// The number of notes that the keeper has taken out of `notes`.
+    marks: Vec<DeliveryNote>,
+    /// The marks that had no room, and that nobody has reported.
+    dropped_marks: u64,
+    /// The number of notes that the keeper has taken out of `notes` and `marks`.
     being_written: usize,
     has_overflown: bool,
     /// The text of the start position of a session that the keeper does not know yet.
@@ -66,7 +73,7 @@ struct UnwrittenNotes {
 
 impl UnwrittenNotes {
     fn count(&self) -> usize {
-        self.notes.len() + self.being_written
+        self.notes.len() + self.marks.len() + self.being_written
     }
 
     /// Whether the checkpoint may move. The notes of the last session's last commit count only while the checkpoint
@@ -88,6 +95,31 @@ impl UnwrittenNotes {
             self.has_overflown = true;
         }
     }
+
+    /// The marks have room of their own, because the cleanup's notes can wait here for long.
+    fn add_mark(&mut self, receipt: &DeliveryReceipt, outcome: &RowOutcome) {
+        if self.marks.len() < MAX_UNWRITTEN {
+            note::note_with_room(&mut self.marks).add_mark(
+                &receipt.table,
+                receipt.times,
+                &receipt.fingerprint,
+                outcome,
+            );
+        } else {
+            self.dropped_marks += 1;
+        }
+    }
+}
+
+/// The marks that the rows do not have yet.
+#[derive(Debug)]
+pub struct PendingMarks {
+    /// Their notes, in the order of the delivery.
+    pub notes: Vec<NoteId>,
+    /// The number of marks in those notes.
+    pub stored: u64,
+    /// The number of further marks, which no place has taken.
+    pub unstored: u64,
 }
 
 /// The notes for a commit, while they are written.
@@ -101,26 +133,24 @@ impl DeliveryNotes {
     /// Returns the handle, and the task that must run for it. That task never ends.
     pub fn new(
         pipeline: &Pipeline,
-        cleanup: &CleanupConfig,
         state_dir: &Path,
         status: &Arc<PipelineStatus>,
         partly_delivered: mpsc::Sender<Arc<DeliveryReceipt>>,
     ) -> (Arc<Self>, BoxFuture<'static, ()>) {
         let (requests, received) = mpsc::channel(8);
         let notes = Arc::new(Self {
-            signatures: match pipeline.commit_policy {
-                CommitPolicy::Quorum(size) if !pipeline.does_cleanup_wait_for_every_sink() => size,
-                CommitPolicy::Quorum(_) | CommitPolicy::Required => pipeline.sinks_counted_by_cleanup().count(),
-            },
+            signatures: pipeline.acknowledgements_per_row(),
             counted_sinks: pipeline.sinks_counted_by_cleanup().count(),
             partly_delivered,
-            deletes_skipped_rows: cleanup.delete_skipped,
+            has_cleanup: pipeline.cleanup.is_some(),
+            has_marks: pipeline.marks.is_some(),
+            deletes_skipped_rows: pipeline.cleanup.as_ref().is_some_and(|cleanup| cleanup.delete_skipped),
             unwritten: Mutex::default(),
             requests,
             is_slow: AtomicBool::new(false),
         });
         let keeper = DeliveryNoteStoreTask {
-            note_store: note_store::DeliveryNoteStore::new(pipeline, cleanup, state_dir),
+            note_store: note_store::DeliveryNoteStore::new(pipeline, state_dir),
             shared: Arc::clone(&notes),
             status: Arc::clone(status),
             warned: None,
@@ -134,6 +164,8 @@ impl DeliveryNotes {
             signatures: 1,
             counted_sinks: 1,
             partly_delivered: mpsc::channel(1).0,
+            has_cleanup: true,
+            has_marks: false,
             deletes_skipped_rows: false,
             unwritten: Mutex::default(),
             requests: mpsc::channel(1).0,
@@ -156,10 +188,18 @@ impl DeliveryNotes {
         let _ = self.requests.try_send(NoteRequest::Flush(oneshot::channel().0));
     }
 
-    /// Signs the receipts for one sink, and notes each row that now has all its signatures.
-    pub fn confirm_rows_for_one_sink(&self, receipts: impl Iterator<Item = Arc<DeliveryReceipt>>) {
+    /// Takes one sink's outcomes, and notes each row that now has all its signatures.
+    pub fn settle_rows_for_one_sink(&self, rows: impl Iterator<Item = (Arc<DeliveryReceipt>, RowOutcome)>) {
         let mut unwritten = self.lock_unwritten_notes();
-        for receipt in receipts {
+        for (receipt, outcome) in rows {
+            if self.has_marks
+                && self.completes_mark(&outcome, || receipt.acknowledgements.fetch_add(1, Ordering::Relaxed))
+            {
+                unwritten.add_mark(&receipt, &outcome);
+            }
+            if !self.is_signature(&outcome) {
+                continue;
+            }
             if self.counted_sinks > 1 {
                 let refused_by = receipt.lock_refusing_sinks();
                 let signatures = receipt.increment_confirmation_count();
@@ -168,7 +208,22 @@ impl DeliveryNotes {
                     continue;
                 }
             }
-            unwritten.add(|note| note.add_delivered_row(&receipt));
+            if self.has_cleanup {
+                unwritten.add(|note| note.add_delivered_row(&receipt));
+            }
+        }
+    }
+
+    fn is_signature(&self, outcome: &RowOutcome) -> bool {
+        *outcome == RowOutcome::Acknowledged || *outcome == RowOutcome::Skipped && self.deletes_skipped_rows
+    }
+
+    /// `count_earlier` gives the number of the other sinks that have acknowledged the row.
+    fn completes_mark(&self, outcome: &RowOutcome, count_earlier: impl FnOnce() -> usize) -> bool {
+        match outcome {
+            RowOutcome::Acknowledged => count_earlier() + 1 == self.signatures,
+            RowOutcome::Duplicate | RowOutcome::DeadLetter(_) => true,
+            RowOutcome::Skipped => false,
         }
     }
 
@@ -189,15 +244,22 @@ impl DeliveryNotes {
     }
 
     /// All sinks have the same filters, so a row is either filtered for all of them or for none.
-    pub fn confirm_filtered_row_for_one_sink(&self, receipt: &DeliveryReceipt) {
-        if receipt.increment_confirmation_count() == self.signatures {
+    pub fn confirm_filtered_row_for_one_sink(&self, receipt: Arc<DeliveryReceipt>) {
+        if self.deletes_skipped_rows {
+            self.settle_rows_for_one_sink(std::iter::once((receipt, RowOutcome::Skipped)));
+        } else if self.has_cleanup && receipt.increment_confirmation_count() == self.signatures {
             self.lock_unwritten_notes()
                 .add(|note| note.add_filtered_row(&receipt.table, receipt.times, &receipt.fingerprint));
         }
     }
 
     /// Notes a row that a replay has sent, or that the operator has given up.
-    pub fn mark_row_deletable(&self, table: &Arc<FingerprintedTable>, times: RowTimes, fingerprint: &RowFingerprint) {
+    pub fn note_row_as_deletable(
+        &self,
+        table: &Arc<FingerprintedTable>,
+        times: RowTimes,
+        fingerprint: &RowFingerprint,
+    ) {
         self.lock_unwritten_notes()
             .add(|note| note.add_row(table, times, fingerprint));
     }
@@ -220,15 +282,22 @@ impl DeliveryNotes {
     /// position, because the process may end before it hears of the commit. `None` if the commit need not wait.
     pub fn prepare_commit<'r>(
         &self,
-        receipts: impl Iterator<Item = &'r DeliveryReceipt>,
+        rows: impl Iterator<Item = (&'r DeliveryReceipt, &'r RowOutcome)>,
         position: &Position,
         relay: Acks,
     ) -> Option<PreparedNotes> {
-        let mut notes = Vec::new();
+        let (mut notes, mut marks) = (Vec::new(), Vec::new());
         // The commit gives only its own signature.
-        receipts
-            .filter(|receipt| receipt.signatures.load(Ordering::Relaxed) + 1 >= self.signatures)
-            .for_each(|receipt| note::note_with_room(&mut notes).add_delivered_row(receipt));
+        for (receipt, outcome) in rows {
+            let is_last_signature = receipt.signatures.load(Ordering::Relaxed) + 1 >= self.signatures;
+            if self.has_cleanup && self.is_signature(outcome) && is_last_signature {
+                note::note_with_room(&mut notes).add_delivered_row(receipt);
+            }
+            if self.has_marks && self.completes_mark(outcome, || receipt.acknowledgements.load(Ordering::Relaxed)) {
+                note::note_with_room(&mut marks).add_mark(&receipt.table, receipt.times, &receipt.fingerprint, outcome);
+            }
+        }
+        notes.append(&mut marks);
         if self.is_slow.load(Ordering::Relaxed)
             || notes.is_empty() && self.lock_unwritten_notes().may_advance_checkpoint()
         {
@@ -258,7 +327,17 @@ impl DeliveryNotes {
         is_done || is_late
     }
 
-    /// Stores the notes so far, and lists all notes, the earliest first.
+    /// Stores the notes so far, and lists those of marks. `None` until a session has begun.
+    pub fn flush_and_list_marks(&self) -> BoxFuture<'_, Result<Option<PendingMarks>, DeliveryError>> {
+        Box::pin(async move { self.request_from_store_task(NoteRequest::ListMarks).await })
+    }
+
+    /// The number of marks that had no room since the last call.
+    pub fn take_dropped_mark_count(&self) -> u64 {
+        std::mem::take(&mut self.lock_unwritten_notes().dropped_marks)
+    }
+
+    /// Stores the notes so far, and lists those for the cleanup, the earliest first.
     pub fn flush_and_list_ids(&self) -> BoxFuture<'_, Result<Vec<NoteId>, DeliveryError>> {
         Box::pin(async move { self.request_from_store_task(NoteRequest::List).await })
     }
@@ -298,7 +377,8 @@ impl DeliveryNotes {
 /// The warning of `tailpost check` if the notes cannot be kept beside the checkpoint.
 pub fn check_delivered_row_store(pipeline: &Pipeline) -> BoxFuture<'_, Option<Finding>> {
     Box::pin(async move {
-        pipeline.cleanup.as_ref()?;
+        pipeline.tracks_delivered_rows().then_some(())?;
+        let subject = if pipeline.cleanup.is_some() { "cleanup" } else { "marks" };
         if let CheckpointConfig::Shared(place) = &pipeline.checkpoint {
             let mut state = SharedStoreClient::new(place, &pipeline.name);
             // The checkpoint's own line reports a store that is away.
@@ -310,7 +390,7 @@ pub fn check_delivered_row_store(pipeline: &Pipeline) -> BoxFuture<'_, Option<Fi
                 .and(state.remove_documents(DocumentCollection::DeliveredRows, &[0]).await)
                 .err()?;
             return Some(Finding::warning(
-                "cleanup",
+                subject,
                 diagnosis!("the delivery records cannot be listed or removed: {error}"),
             ));
         }
@@ -320,7 +400,7 @@ pub fn check_delivered_row_store(pipeline: &Pipeline) -> BoxFuture<'_, Option<Fi
             .err()?;
         let text =
             diagnosis!("the delivery records go to the state directory, where no other machine finds them: {error}");
-        Some(Finding::warning("cleanup", text))
+        Some(Finding::warning(subject, text))
     })
 }
 

@@ -8,7 +8,8 @@ use base64::engine::general_purpose::STANDARD;
 use serde::{Deserialize, Serialize};
 use tailpost_config::{Pipeline, ProcessorConfig};
 use tailpost_core::receipt::{
-    DeliveryReceipt, FingerprintedTable, RowFingerprint, RowTimes, length_prefixed_parts, push_length_prefixed,
+    DeliveryReceipt, FingerprintedTable, RowFingerprint, RowOutcome, RowTimes, length_prefixed_parts,
+    push_length_prefixed,
 };
 
 const VERSION: u32 = 1;
@@ -21,20 +22,49 @@ pub(super) const BLOCK_BYTES: usize = 8 << 10;
 
 /// The name of a stored note. It holds the note's earliest time and its size, so a list of names is a whole index.
 ///
-/// From the highest bit: seconds since 1970, seven bits for the number of blocks, and 22 random bits. A negative name
-/// belongs to a note that waits for a commit.
+/// From the highest bit: one bit for a note of marks, seconds since 1970, seven bits for the number of blocks, and 22 random
+/// bits. A negative name belongs to a note that waits for a commit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct NoteId(pub(super) i64);
 
 impl NoteId {
+    const OF_MARKS: i64 = 1 << 62;
+
     pub(super) fn new(earliest_us: i64, bytes: usize) -> Self {
-        let seconds = (earliest_us / 1_000_000).clamp(0, (1 << 34) - 1);
+        Self::from_parts(earliest_us, bytes, rand::random_range(0..1 << 22))
+    }
+
+    /// Rows are marked in the order of their delivery, so this name holds the present time, with its microseconds as the low bits.
+    fn of_marks(bytes: usize) -> Self {
+        let now_us = jiff::Timestamp::now().as_microsecond();
+        Self(Self::from_parts(now_us, bytes, now_us.rem_euclid(1_000_000)).0 | Self::OF_MARKS)
+    }
+
+    pub(super) fn for_note(note: &DeliveryNote, bytes: usize) -> Self {
+        if note.has_marks() {
+            Self::of_marks(bytes)
+        } else {
+            Self::new(note.earliest_row_time_us(), bytes)
+        }
+    }
+
+    fn from_parts(time_us: i64, bytes: usize, low_bits: i64) -> Self {
+        let seconds = (time_us / 1_000_000).clamp(0, (1 << 33) - 1);
         let blocks = bytes.div_ceil(BLOCK_BYTES).min(127) as i64;
-        Self(seconds << 29 | blocks << 22 | rand::random_range(0..1 << 22))
+        Self(seconds << 29 | blocks << 22 | low_bits)
+    }
+
+    pub(super) fn has_marks(self) -> bool {
+        self.0 >= Self::OF_MARKS
+    }
+
+    /// When a note of marks was first stored.
+    pub(super) fn stored_us(self) -> i64 {
+        self.earliest_row_time_us() + (self.0 & ((1 << 22) - 1))
     }
 
     pub fn earliest_row_time_us(self) -> i64 {
-        (self.0 >> 29) * 1_000_000
+        ((self.0 & !Self::OF_MARKS) >> 29) * 1_000_000
     }
 
     pub(super) fn size_bytes(self) -> u64 {
@@ -53,7 +83,14 @@ pub struct NoteSection {
     fingerprints_with_schemas: Vec<u8>,
     /// The rows that a filter has dropped. They are not delivered, but they raise no alert.
     filtered_fingerprints: Vec<u8>,
+    /// The rows that wait for their mark, each followed by its outcome. A note with these rows has no others.
+    marks: Vec<u8>,
 }
+
+/// The first byte of a stored outcome. A dead letter's error follows it.
+const ACKNOWLEDGED: u8 = b'A';
+const DUPLICATE: u8 = b'R';
+const DEAD_LETTER: u8 = b'D';
 
 impl NoteSection {
     fn fingerprints_with_schema_refs(&self) -> impl Iterator<Item = (&[u8], &[u8])> {
@@ -63,6 +100,20 @@ impl NoteSection {
 
     pub fn filtered_fingerprints(&self) -> impl Iterator<Item = RowFingerprint> {
         length_prefixed_parts(&self.filtered_fingerprints).map(|bytes| RowFingerprint(bytes.into()))
+    }
+
+    /// The rows that wait for their mark, in the order of their delivery.
+    pub fn marks(&self) -> impl Iterator<Item = (RowFingerprint, RowOutcome)> {
+        let mut parts = length_prefixed_parts(&self.marks);
+        std::iter::from_fn(move || parts.next().zip(parts.next())).filter_map(|(fingerprint, outcome)| {
+            let outcome = match outcome {
+                [ACKNOWLEDGED] => RowOutcome::Acknowledged,
+                [DUPLICATE] => RowOutcome::Duplicate,
+                [DEAD_LETTER, error @ ..] => RowOutcome::dead_letter(&String::from_utf8_lossy(error)),
+                _ => return None,
+            };
+            Some((RowFingerprint(fingerprint.into()), outcome))
+        })
     }
 
     /// The delivered rows.
@@ -108,6 +159,9 @@ struct StoredSection {
     /// The filters that have dropped those rows.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     filters: Option<FilterChecksum>,
+    /// In the same form as the fingerprints.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    marks: Option<String>,
 }
 
 /// Recognises the filters of a pipeline file. A row that other filters have dropped may be one that the file now wants.
@@ -149,6 +203,44 @@ impl DeliveryNote {
         );
     }
 
+    /// A skipped row gets no mark.
+    pub fn add_mark(
+        &mut self,
+        table: &Arc<FingerprintedTable>,
+        times: RowTimes,
+        fingerprint: &RowFingerprint,
+        outcome: &RowOutcome,
+    ) {
+        let with_error;
+        let outcome = match outcome {
+            RowOutcome::Acknowledged => &[ACKNOWLEDGED][..],
+            RowOutcome::Duplicate => &[DUPLICATE],
+            RowOutcome::DeadLetter(error) => {
+                with_error = [&[DEAD_LETTER], error.as_bytes()].concat();
+                &with_error
+            }
+            RowOutcome::Skipped => return,
+        };
+        self.bytes += fingerprint.0.len() + outcome.len() + 2 * size_of::<u16>();
+        push_pair(
+            &mut self.ensure_table_section(table, times).marks,
+            &fingerprint.0,
+            outcome,
+        );
+    }
+
+    pub(super) fn has_marks(&self) -> bool {
+        self.sections.iter().any(|section| !section.marks.is_empty())
+    }
+
+    pub fn mark_count(&self) -> u64 {
+        let parts = self
+            .sections
+            .iter()
+            .flat_map(|section| length_prefixed_parts(&section.marks));
+        parts.count() as u64 / 2
+    }
+
     pub fn count_filtered_rows_as_delivered(&mut self) {
         for section in &mut self.sections {
             section.fingerprints.append(&mut section.filtered_fingerprints);
@@ -178,13 +270,7 @@ impl DeliveryNote {
         }
         self.bytes += fingerprint.0.len() + schema_refs.len() + 2 * size_of::<u16>();
         let rows = &mut self.ensure_table_section(table, times).fingerprints_with_schemas;
-        let length = rows.len();
-        if push_length_prefixed(rows, &fingerprint.0)
-            .and_then(|()| push_length_prefixed(rows, schema_refs))
-            .is_none()
-        {
-            rows.truncate(length);
-        }
+        push_pair(rows, &fingerprint.0, schema_refs);
     }
 
     /// The stored schema references of all rows, without repeats.
@@ -243,8 +329,10 @@ impl DeliveryNote {
     }
 
     fn add_rows_of_section(&mut self, other: &NoteSection) {
-        self.bytes +=
-            other.fingerprints.len() + other.fingerprints_with_schemas.len() + other.filtered_fingerprints.len();
+        self.bytes += other.fingerprints.len()
+            + other.fingerprints_with_schemas.len()
+            + other.filtered_fingerprints.len()
+            + other.marks.len();
         let section = self.ensure_table_section(&other.table, other.times);
         section.fingerprints.extend_from_slice(&other.fingerprints);
         section
@@ -253,6 +341,7 @@ impl DeliveryNote {
         section
             .filtered_fingerprints
             .extend_from_slice(&other.filtered_fingerprints);
+        section.marks.extend_from_slice(&other.marks);
     }
 
     /// The table's section, widened to these times.
@@ -268,6 +357,7 @@ impl DeliveryNote {
                 fingerprints: Vec::new(),
                 fingerprints_with_schemas: Vec::new(),
                 filtered_fingerprints: Vec::new(),
+                marks: Vec::new(),
             });
             self.bytes += SECTION_BYTES;
         }
@@ -297,6 +387,7 @@ impl DeliveryNote {
             filtered_fingerprints: (!section.filtered_fingerprints.is_empty())
                 .then(|| compress(&section.filtered_fingerprints)),
             filters: (!section.filtered_fingerprints.is_empty()).then_some(filters),
+            marks: (!section.marks.is_empty()).then(|| compress(&section.marks)),
         });
         let stored = StoredNote {
             version: VERSION,
@@ -328,6 +419,7 @@ impl DeliveryNote {
                 times: section.times,
                 fingerprints: decompress(Some(section.fingerprints))?,
                 fingerprints_with_schemas: decompress(section.fingerprints_with_schemas)?,
+                marks: decompress(section.marks)?,
                 filtered_fingerprints: decompress(
                     section
                         .filtered_fingerprints
@@ -336,6 +428,17 @@ impl DeliveryNote {
             });
         }
         Some(note)
+    }
+}
+
+/// Appends both parts, or none if one is too long.
+fn push_pair(rows: &mut Vec<u8>, first: &[u8], second: &[u8]) {
+    let length = rows.len();
+    if push_length_prefixed(rows, first)
+        .and_then(|()| push_length_prefixed(rows, second))
+        .is_none()
+    {
+        rows.truncate(length);
     }
 }
 
@@ -412,6 +515,27 @@ mod tests {
             let id = NoteId::new(time, bytes);
             prop_assert!(id.0 > 0 && id.earliest_row_time_us() <= time && id.size_bytes() >= bytes as u64);
         }
+    }
+
+    #[test]
+    fn a_note_of_marks_keeps_its_outcomes_in_order_and_proves_nothing_to_the_cleanup() {
+        let section = note_of(&[(true, vec![1], 5)]).sections.remove(0);
+        let outcomes = [
+            RowOutcome::dead_letter("it's\0 bad"),
+            RowOutcome::Acknowledged,
+            RowOutcome::Duplicate,
+        ];
+        let (mut note, row) = (DeliveryNote::default(), RowFingerprint(b"some row"[..].into()));
+        for outcome in outcomes.iter().chain([&RowOutcome::Skipped]) {
+            note.add_mark(&section.table, section.times, &row, outcome);
+        }
+        let read = DeliveryNote::parse(&note.to_text(FilterChecksum(1)), FilterChecksum(2)).unwrap();
+        assert_eq!(
+            Vec::from_iter(read.sections[0].marks().map(|(_, outcome)| outcome)),
+            outcomes
+        );
+        assert_eq!((read.mark_count(), read.row_count()), (3, 0));
+        assert!(NoteId::for_note(&read, 1).has_marks() && !NoteId::new(i64::MAX, 1).has_marks());
     }
 
     #[test]

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
 
-use tailpost_config::{CleanupConfig, Pipeline};
+use tailpost_config::Pipeline;
 use tailpost_core::delivery::DeliveryError;
 use tailpost_core::report::{Diagnosis, diagnosis};
 use tokio::time::Instant;
@@ -16,6 +16,11 @@ use super::storage::NoteStorage;
 const RETRY_DELAY: Duration = Duration::from_secs(10);
 /// How long a place that tells no limit is not asked again.
 const LIMIT_RECHECK_INTERVAL: Duration = Duration::from_secs(60);
+
+/// How long a small note of marks takes further rows. Reading the note ends that too.
+const MARKS_OPEN_DURATION: Duration = Duration::from_secs(600);
+/// The most notes of an earlier run whose marks one listing counts.
+const MAX_COUNTED_AT_ONCE: usize = 50;
 
 fn no_room() -> Diagnosis {
     diagnosis!(
@@ -29,19 +34,28 @@ pub(super) struct DeliveryNoteStore {
     places: Vec<NoteStorageWithBackoff>,
     /// Each note, with the index of its place.
     notes: BTreeMap<NoteId, usize>,
-    pub(super) bytes: u64,
-    max_bytes: u64,
+    pub(super) for_cleanup: NoteShare,
+    for_marks: NoteShare,
+    /// The number of rows in each note of marks, as far as it is known.
+    mark_counts: BTreeMap<NoteId, u64>,
     filters: FilterChecksum,
-    /// A small note that takes further rows, so that a quiet outbox does not make a note each second.
-    open: Option<OpenNote>,
-    /// How long a note stays open. Rows without a time column are as young as the last row of their note.
-    open_for: Duration,
     /// The text of the position at which the session began; `None` if there is none.
     began_at: Option<String>,
     /// False in a process that only reads the notes.
     pub(super) has_begun: bool,
     /// The last failure that nobody has reported.
     pub(super) failure: Option<DeliveryError>,
+}
+
+/// The notes for the cleanup and those for the marks each have their own room, so that neither can stop the other.
+#[derive(Default)]
+pub(super) struct NoteShare {
+    pub(super) bytes: u64,
+    max_bytes: u64,
+    /// A small note that takes further rows, so that a quiet outbox does not make a note each second.
+    open: Option<OpenNote>,
+    /// How long a note stays open. Rows without a time column are as young as the last row of their note.
+    open_for: Duration,
 }
 
 struct NoteStorageWithBackoff {
@@ -72,7 +86,7 @@ struct OpenNote {
 }
 
 impl DeliveryNoteStore {
-    pub(super) fn new(pipeline: &Pipeline, cleanup: &CleanupConfig, state_dir: &Path) -> Self {
+    pub(super) fn new(pipeline: &Pipeline, state_dir: &Path) -> Self {
         let places = NoteStorage::all_for_pipeline(pipeline, state_dir).into_iter();
         let used = |place| NoteStorageWithBackoff {
             place,
@@ -83,20 +97,39 @@ impl DeliveryNoteStore {
         Self {
             places: places.map(used).collect(),
             notes: BTreeMap::new(),
-            bytes: 0,
-            max_bytes: cleanup.max_notes_bytes,
+            for_cleanup: pipeline
+                .cleanup
+                .as_ref()
+                .map_or_else(NoteShare::default, |cleanup| NoteShare {
+                    max_bytes: cleanup.max_notes_bytes,
+                    open_for: (cleanup.after / 10).max(Duration::from_secs(1)),
+                    ..NoteShare::default()
+                }),
+            for_marks: NoteShare {
+                max_bytes: pipeline.marks.as_ref().map_or(0, |marks| marks.max_pending_bytes),
+                open_for: MARKS_OPEN_DURATION,
+                ..NoteShare::default()
+            },
+            mark_counts: BTreeMap::new(),
             filters: FilterChecksum::of(pipeline),
-            open: None,
-            open_for: (cleanup.after / 10).max(Duration::from_secs(1)),
             began_at: None,
             has_begun: false,
             failure: None,
         }
     }
 
+    fn share(&mut self, has_marks: bool) -> &mut NoteShare {
+        if has_marks {
+            &mut self.for_marks
+        } else {
+            &mut self.for_cleanup
+        }
+    }
+
     /// Starts a session. Another instance may have changed the notes since the last one.
     pub(super) fn begin_session(&mut self, at: Option<String>) {
-        (self.began_at, self.has_begun, self.open) = (at, true, None);
+        (self.began_at, self.has_begun) = (at, true);
+        (self.for_cleanup.open, self.for_marks.open) = (None, None);
         for used in &mut self.places {
             (used.is_listed, used.rests_until) = (false, Instant::now());
         }
@@ -114,7 +147,9 @@ impl DeliveryNoteStore {
 
     async fn load_ids_from_storage(&mut self, at: usize) -> Result<(), DeliveryError> {
         let place = &mut self.places[at].place;
-        let (waiting, mut ids): (Vec<_>, Vec<_>) = place.list_ids().await?.into_iter().partition(|id| id.0 < 0);
+        let (mut waiting, mut ids): (Vec<_>, Vec<_>) = place.list_ids().await?.into_iter().partition(|id| id.0 < 0);
+        // The notes of a commit count down from -1.
+        waiting.sort_unstable_by_key(|id| -id.0);
         for id in waiting.into_iter().filter(|_| self.has_begun) {
             let note = place
                 .read(id)
@@ -124,7 +159,7 @@ impl DeliveryNoteStore {
             if let Some(mut note) = note.filter(|note| note.awaits.is_some() && note.awaits == self.began_at) {
                 note.awaits = None;
                 let text = note.to_text(self.filters);
-                let delivered = NoteId::new(note.earliest_row_time_us(), text.len());
+                let delivered = NoteId::for_note(&note, text.len());
                 place.put(delivered, text).await?;
                 ids.push(delivered);
             }
@@ -132,7 +167,11 @@ impl DeliveryNoteStore {
         }
         self.notes.retain(|_, place| *place != at);
         self.notes.extend(ids.into_iter().map(|id| (id, at)));
-        self.bytes = self.notes.keys().map(|id| id.size_bytes()).sum();
+        self.mark_counts.retain(|id, _| self.notes.contains_key(id));
+        for has_marks in [false, true] {
+            let own = self.notes.keys().filter(|id| id.has_marks() == has_marks);
+            self.share(has_marks).bytes = own.map(|id| id.size_bytes()).sum();
+        }
         Ok(())
     }
 
@@ -143,27 +182,50 @@ impl DeliveryNoteStore {
         false
     }
 
-    /// The notes, the earliest first.
+    /// The notes for the cleanup, the earliest first.
     pub(super) fn ids(&self) -> Vec<NoteId> {
-        self.notes.keys().copied().collect()
+        self.notes.keys().copied().filter(|id| !id.has_marks()).collect()
+    }
+
+    /// The notes of marks in the order of their delivery, and their number of rows. A note that is not counted yet counts as one.
+    pub(super) async fn list_marks(&mut self) -> (Vec<NoteId>, u64) {
+        let mut ids = Vec::from_iter(self.notes.keys().copied().filter(|id| id.has_marks()));
+        ids.sort_by_key(|id| id.stored_us());
+        let uncounted = ids.iter().filter(|id| !self.mark_counts.contains_key(id));
+        for id in Vec::from_iter(uncounted.take(MAX_COUNTED_AT_ONCE).copied()) {
+            let Ok(note) = self.read(id).await else { break };
+            self.mark_counts.insert(id, note.mark_count());
+        }
+        let rows = ids.iter().map(|id| self.mark_counts.get(id).unwrap_or(&1)).sum();
+        (ids, rows)
+    }
+
+    pub(super) fn is_full_of_marks(&self) -> bool {
+        self.for_marks.bytes >= self.for_marks.max_bytes
     }
 
     /// Stores the rows of a note. Returns false if no place takes them.
     pub(super) async fn try_store_delivered_rows(&mut self, note: &DeliveryNote) -> bool {
-        if let Some(mut open) = self.open.take()
-            && open.since.elapsed() < self.open_for
-            && open.id.earliest_row_time_us() <= note.earliest_row_time_us()
+        let has_marks = note.has_marks();
+        let share = self.share(has_marks);
+        if let Some(mut open) = share.open.take()
+            && open.since.elapsed() < share.open_for
+            && (has_marks || open.id.earliest_row_time_us() <= note.earliest_row_time_us())
             && note.bytes < BLOCK_BYTES
             && let Some(&at) = self.notes.get(&open.id)
         {
             open.note.merge(note);
             let text = open.note.to_text(self.filters);
             if text.len() <= BLOCK_BYTES && self.try_put_in_storage(at, open.id, &text).await {
-                self.open = Some(open);
+                self.count_marks(open.id, &open.note);
+                self.share(has_marks).open = Some(open);
                 return true;
             }
         }
-        if self.bytes >= self.max_bytes {
+        if has_marks && self.is_full_of_marks() {
+            return false;
+        }
+        if !has_marks && self.for_cleanup.bytes >= self.for_cleanup.max_bytes {
             let text = diagnosis!("the delivery records have reached `cleanup.max_notes_bytes`")
                 .with_remedy("raise it, or lower `cleanup.after`");
             self.failure = Some(DeliveryError::refused(text.to_owned()));
@@ -172,7 +234,7 @@ impl DeliveryNoteStore {
         let Some(id) = self.store_new_note(note).await else {
             return false;
         };
-        self.open = (note.bytes < BLOCK_BYTES).then(|| OpenNote {
+        self.share(has_marks).open = (note.bytes < BLOCK_BYTES).then(|| OpenNote {
             id,
             note: note.clone(),
             since: Instant::now(),
@@ -191,12 +253,19 @@ impl DeliveryNoteStore {
 
     async fn store_new_note(&mut self, note: &DeliveryNote) -> Option<NoteId> {
         let text = note.to_text(self.filters);
-        let mut ids = std::iter::repeat_with(|| NoteId::new(note.earliest_row_time_us(), text.len()));
+        let mut ids = std::iter::repeat_with(|| NoteId::for_note(note, text.len()));
         let id = ids.find(|id| !self.notes.contains_key(id))?;
         let at = self.put_in_any_storage(id, &text).await?;
         self.notes.insert(id, at);
-        self.bytes += id.size_bytes();
+        self.share(id.has_marks()).bytes += id.size_bytes();
+        self.count_marks(id, note);
         Some(id)
+    }
+
+    fn count_marks(&mut self, id: NoteId, note: &DeliveryNote) {
+        if id.has_marks() {
+            self.mark_counts.insert(id, note.mark_count());
+        }
     }
 
     /// Returns the index of the place that took the note.
@@ -227,7 +296,7 @@ impl DeliveryNoteStore {
 
     /// A missing or damaged note has no rows. The note takes no further rows afterwards.
     pub(super) async fn read(&mut self, id: NoteId) -> Result<DeliveryNote, DeliveryError> {
-        if let Some(open) = self.open.take_if(|open| open.id == id) {
+        if let Some(open) = self.share(id.has_marks()).open.take_if(|open| open.id == id) {
             return Ok(open.note);
         }
         let text = match self.notes.get(&id) {
@@ -238,7 +307,7 @@ impl DeliveryNoteStore {
             DeliveryNote::parse(&text, self.filters).unwrap_or_else(|| {
                 tracing::warn!(
                     note = id.0,
-                    "a delivery record is damaged, so the cleanup keeps those rows"
+                    "a delivery record is damaged, so its rows are neither marked nor deleted"
                 );
                 DeliveryNote::default()
             })
@@ -246,18 +315,22 @@ impl DeliveryNoteStore {
         Ok(text.map(parse).unwrap_or_default())
     }
 
-    /// Replaces a note by some of its rows. If those cannot be stored, the whole note stays.
+    /// Replaces a note by some of its rows. If those cannot be stored, the whole note stays. A note of marks keeps its name,
+    /// and so its place in the order.
     pub(super) async fn replace_with_remaining_rows(
         &mut self,
         id: NoteId,
         rest: &DeliveryNote,
     ) -> Result<(), DeliveryError> {
-        if let Some(&at) = self.notes.get(&id)
-            && (rest.sections.is_empty() || self.store_new_note(rest).await.is_some())
-        {
+        let Some(&at) = self.notes.get(&id) else { return Ok(()) };
+        if rest.has_marks() {
+            self.places[at].place.put(id, rest.to_text(self.filters)).await?;
+            self.count_marks(id, rest);
+        } else if rest.sections.is_empty() || self.store_new_note(rest).await.is_some() {
             self.places[at].place.remove(id).await?;
             self.notes.remove(&id);
-            self.bytes -= id.size_bytes();
+            self.mark_counts.remove(&id);
+            self.share(id.has_marks()).bytes -= id.size_bytes();
         }
         Ok(())
     }

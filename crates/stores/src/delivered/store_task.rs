@@ -1,5 +1,6 @@
 //! The task that owns the stored notes, and answers one request after another.
 
+use std::mem::take;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -11,9 +12,9 @@ use tailpost_core::status::PipelineStatus;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 
-use super::DeliveryNotes;
 use super::note::{DeliveryNote, NoteId};
 use super::note_store::DeliveryNoteStore;
+use super::{DeliveryNotes, PendingMarks};
 
 /// The time between two warnings about the same failure.
 const WARNING_INTERVAL: Duration = Duration::from_secs(600);
@@ -29,8 +30,10 @@ pub(super) enum NoteRequest {
         done: oneshot::Sender<()>,
         relay: Acks,
     },
-    /// Stores the unwritten notes, and lists all notes.
+    /// Stores the unwritten notes, and lists the notes for the cleanup.
     List(oneshot::Sender<Vec<NoteId>>),
+    /// Stores the unwritten notes, and lists the notes of marks. `None` before the first session.
+    ListMarks(oneshot::Sender<Option<PendingMarks>>),
     Read(NoteId, oneshot::Sender<Result<DeliveryNote, DeliveryError>>),
     Replace(NoteId, DeliveryNote, oneshot::Sender<Result<(), DeliveryError>>),
 }
@@ -86,6 +89,16 @@ impl DeliveryNoteStoreTask {
                 self.flush().await;
                 let _ = answer.send(self.note_store.ids());
             }
+            NoteRequest::ListMarks(answer) => {
+                let unstored = self.flush().await;
+                let (notes, stored) = self.note_store.list_marks().await;
+                let pending = PendingMarks {
+                    notes,
+                    stored,
+                    unstored,
+                };
+                let _ = answer.send(self.note_store.has_begun.then_some(pending));
+            }
             NoteRequest::Read(id, answer) => drop(answer.send(self.note_store.read(id).await)),
             NoteRequest::Replace(id, rest, answer) => {
                 drop(answer.send(self.note_store.replace_with_remaining_rows(id, &rest).await));
@@ -93,25 +106,44 @@ impl DeliveryNoteStoreTask {
         }
     }
 
-    async fn flush(&mut self) {
-        let mut notes = {
+    /// Returns the number of marks that no place has taken. Marks beyond their limit are dropped.
+    async fn flush(&mut self) -> u64 {
+        let (notes, marks) = {
             let mut unwritten = self.shared.lock_unwritten_notes();
-            unwritten.being_written = unwritten.notes.len();
-            std::mem::take(&mut unwritten.notes).into_iter().peekable()
+            unwritten.being_written = unwritten.notes.len() + unwritten.marks.len();
+            (take(&mut unwritten.notes), take(&mut unwritten.marks))
         };
+        let notes = self.store_until_failure(notes).await;
+        let marks = self.store_until_failure(marks).await;
+        let count = marks.iter().map(DeliveryNote::mark_count).sum();
+        let mut unwritten = self.shared.lock_unwritten_notes();
+        unwritten.being_written = 0;
+        unwritten.notes.splice(..0, notes);
+        if self.note_store.is_full_of_marks() {
+            unwritten.dropped_marks += count;
+            return 0;
+        }
+        unwritten.marks.splice(..0, marks);
+        count
+    }
+
+    /// Returns the notes that are not stored.
+    async fn store_until_failure(&mut self, notes: Vec<DeliveryNote>) -> Vec<DeliveryNote> {
+        let mut notes = notes.into_iter().peekable();
         while let Some(note) = notes.peek()
             && self.note_store.try_store_delivered_rows(note).await
         {
             notes.next();
         }
-        let mut unwritten = self.shared.lock_unwritten_notes();
-        unwritten.notes.splice(..0, notes);
-        unwritten.being_written = 0;
+        notes.collect()
     }
 
     fn report_size_and_failure(&mut self) {
-        self.status.set_delivered_row_store_bytes(self.note_store.bytes);
-        let has_overflown = std::mem::take(&mut self.shared.lock_unwritten_notes().has_overflown);
+        if self.shared.has_cleanup {
+            self.status
+                .set_delivered_row_store_bytes(self.note_store.for_cleanup.bytes);
+        }
+        let has_overflown = take(&mut self.shared.lock_unwritten_notes().has_overflown);
         let too_slow = || has_overflown.then(|| "the memory for unwritten delivery records is full".into());
         let Some(error) = self.note_store.failure.take().map(|error| error.text).or_else(too_slow) else {
             return;
@@ -136,8 +168,8 @@ impl DeliveryNoteStoreTask {
             log_failure!(
                 warn,
                 error = error,
-                "the delivery records cannot be kept with the checkpoint, so the cleanup may keep those rows; events \
-                 are not affected"
+                "the delivery records cannot be kept with the checkpoint, so their rows may be neither marked nor \
+                 deleted; events are not affected"
             );
             self.warned = Some((error, Instant::now()));
         }

@@ -216,6 +216,14 @@ impl SourceConfig {
         }
     }
 
+    pub(crate) fn row_update_policy(&self) -> OnUpdate {
+        match self {
+            Self::Postgres(postgres) => postgres.on_update,
+            Self::Mysql(mysql) => mysql.on_update,
+            Self::Mongodb(mongodb) => mongodb.on_update,
+        }
+    }
+
     pub(crate) fn set_row_update_policy(&mut self, on_update: OnUpdate) {
         match self {
             Self::Postgres(postgres) => postgres.on_update = on_update,

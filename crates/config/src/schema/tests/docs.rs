@@ -43,6 +43,7 @@ const TABLES: &[(&str, &str)] = &[
     ("spec.delivery", "pipeline-file.md"),
     ("spec.restart", "pipeline-file.md"),
     ("spec.replay", "pipeline-file.md"),
+    ("spec.marks", "pipeline-file.md"),
     ("spec.cleanup", "pipeline-file.md"),
     ("deltaforge/v1", "../migrate/deltaforge.md"),
 ];

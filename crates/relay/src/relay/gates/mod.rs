@@ -31,7 +31,7 @@ pub(super) struct Gates {
     audit: Option<AuditGate>,
     /// `None` if no processor keeps sequence numbers.
     sequences: Option<Arc<PipelineSequenceNumbers>>,
-    /// `None` if the pipeline has no cleanup, or the cleanup does not wait for this sink.
+    /// `None` if no rows are marked or deleted, or that does not wait for this sink.
     receipts: Option<ReceiptGate>,
 }
 
@@ -64,15 +64,15 @@ impl Gates {
     /// Called before an event goes to the processors.
     pub(super) fn begin_event(&mut self, event: &mut ChangeEvent) {
         if let Some(receipts) = &mut self.receipts {
-            receipts.current = event.receipt.take();
+            receipts.begin_event(event.receipt.take());
         }
     }
 
     /// Called when a processor drops the current event.
     pub(super) fn settle_receipt_of_dropped_event(&mut self, reason: SkipReason) {
         match (&mut self.receipts, reason) {
-            (Some(receipts), SkipReason::Filtered) => receipts.sign_as_filtered(),
-            (Some(receipts), _) => receipts.sign_if_skipped_rows_may_go(),
+            (Some(receipts), SkipReason::Filtered) => receipts.settle_as_filtered(),
+            (Some(receipts), _) => receipts.settle_as_skipped(),
             (None, _) => {}
         }
     }
@@ -80,12 +80,8 @@ impl Gates {
     /// Keeps the row of a dead letter from the cleanup, and names the row in the dead letter. `replaced` is the record
     /// in flight that the dead letter replaces; `None` for the current event.
     pub(super) fn keep_row_of_dead_letter(&mut self, dead_letter: &mut DeadLetter, replaced: Option<Seq>) {
-        if let Some(row) = self
-            .receipts
-            .as_mut()
-            .and_then(|gate| gate.withdraw_receipt(replaced, &dead_letter.sink))
-        {
-            dead_letter.row = Some(row);
+        if let Some(receipts) = &mut self.receipts {
+            receipts.replace_by_dead_letter(replaced, dead_letter);
         }
     }
 
@@ -93,7 +89,7 @@ impl Gates {
     pub(super) fn advance_watermark(&mut self, window: &mut InFlightWindow) -> WatermarkProgress {
         let progress = self.advance_watermark_after_audit_write(window);
         if let Some(receipts) = &mut self.receipts {
-            receipts.confirm_receipts_before_seq(window.first_unfinished_seq());
+            receipts.settle_rows_before_seq(window.first_unfinished_seq());
         }
         progress
     }

@@ -1,23 +1,27 @@
-//! Signs the receipt of each outbox row whose record the target has acknowledged, so that the cleanup may delete the
-//! row. Any other row stays, because its table may have the only copy.
+//! Follows the receipt of each outbox row until its event is settled, so that the row can be marked and deleted. Without an
+//! acknowledgement the row stays, because its table may have the only copy.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
 
 use tailpost_core::acks::{Acks, Seq};
+use tailpost_core::dead_letter::DeadLetter;
 use tailpost_core::position::Position;
-use tailpost_core::receipt::{DeliveryReceipt, RowDigest};
+use tailpost_core::receipt::{DeliveryReceipt, RowOutcome};
 use tailpost_stores::delivered::{DeliveryNotes, PreparedNotes};
 
 use crate::relay::update::RelayUpdate;
+
+/// A receipt, with the outcome that its row has once the window has passed its record.
+type TrackedRow = (Arc<DeliveryReceipt>, RowOutcome);
 
 #[derive(Debug)]
 pub(super) struct ReceiptGate {
     notes: Arc<DeliveryNotes>,
     acks: Acks,
-    /// The receipt of the event that is being processed.
-    pub(super) current: Option<Arc<DeliveryReceipt>>,
-    in_flight: VecDeque<(Seq, Arc<DeliveryReceipt>)>,
+    /// The row of the event that is being processed.
+    current: Option<TrackedRow>,
+    in_flight: VecDeque<(Seq, TrackedRow)>,
     prepared: Option<PreparedNotes>,
 }
 
@@ -33,23 +37,29 @@ impl ReceiptGate {
         }
     }
 
+    pub(super) fn begin_event(&mut self, receipt: Option<Arc<DeliveryReceipt>>) {
+        self.current = receipt.map(|receipt| (receipt, RowOutcome::Acknowledged));
+    }
+
     pub(super) fn track_receipts_from_update(&mut self, update: &RelayUpdate<'_>) {
         match update {
             RelayUpdate::Sent(sent) => {
-                let receipt = self.current.take();
+                let row = self.current.take();
                 let record = sent.outgoing.record();
-                if let Some(receipt) = receipt.as_ref().filter(|_| record.encoded_from.is_some()) {
+                if let Some((receipt, _)) = row.as_ref().filter(|_| record.encoded_from.is_some()) {
                     receipt.lock_schema_refs().add_schemas_of(record);
                 }
-                self.in_flight.extend(receipt.map(|receipt| (sent.seq, receipt)));
+                self.in_flight.extend(row.map(|row| (sent.seq, row)));
             }
-            RelayUpdate::GivenBack(seq) => self.current = self.remove_in_flight_receipt(*seq),
-            RelayUpdate::Skipped(_) => self.sign_if_skipped_rows_may_go(),
-            RelayUpdate::Refused(refused) if !self.notes.deletes_skipped_rows => {
-                self.remove_in_flight_receipt(refused.seq);
+            RelayUpdate::GivenBack(seq) => {
+                self.current = self
+                    .index_of(*seq)
+                    .and_then(|at| self.in_flight.remove(at))
+                    .map(|(_, row)| row);
             }
-            RelayUpdate::Refused(_)
-            | RelayUpdate::Taken(_)
+            RelayUpdate::Skipped(_) => self.settle_as_skipped(),
+            RelayUpdate::Refused(refused) => self.withdraw_acknowledgement(refused.seq, RowOutcome::Skipped),
+            RelayUpdate::Taken(_)
             | RelayUpdate::BatchHandled { .. }
             | RelayUpdate::Filtered { .. }
             | RelayUpdate::Rejected
@@ -60,48 +70,62 @@ impl ReceiptGate {
     }
 
     /// The pipeline file's own policy has skipped the current event.
-    pub(super) fn sign_if_skipped_rows_may_go(&mut self) {
-        let receipt = self.current.take().filter(|_| self.notes.deletes_skipped_rows);
-        self.notes.confirm_rows_for_one_sink(receipt.into_iter());
+    pub(super) fn settle_as_skipped(&mut self) {
+        let row = self
+            .current
+            .take()
+            .filter(|(_, outcome)| *outcome == RowOutcome::Acknowledged);
+        self.notes
+            .settle_rows_for_one_sink(row.into_iter().map(|(receipt, _)| (receipt, RowOutcome::Skipped)));
     }
 
-    pub(super) fn sign_as_filtered(&mut self) {
-        if self.notes.deletes_skipped_rows {
-            self.sign_if_skipped_rows_may_go();
-        } else if let Some(receipt) = self.current.take() {
-            self.notes.confirm_filtered_row_for_one_sink(&receipt);
+    pub(super) fn settle_as_filtered(&mut self) {
+        if let Some((receipt, _)) = self.current.take() {
+            self.notes.confirm_filtered_row_for_one_sink(receipt);
         }
     }
 
-    /// Leaves the receipt of the record `seq` unsigned, or else that of the current event. Returns the name of its row.
-    pub(super) fn withdraw_receipt(&mut self, seq: Option<Seq>, sink: &str) -> Option<RowDigest> {
-        let receipt = match seq {
-            Some(seq) => self.remove_in_flight_receipt(seq),
-            None => self.current.take(),
-        }?;
-        self.notes.refuse_row_for_one_sink(&receipt, sink);
-        Some(receipt.fingerprint.digest(&receipt.table.name))
+    /// The dead letter replaces the record `seq`, or else the current event. It gets the name of its row.
+    pub(super) fn replace_by_dead_letter(&mut self, seq: Option<Seq>, dead_letter: &mut DeadLetter) {
+        let row = match seq {
+            Some(seq) => self.index_of(seq).map(|at| &mut self.in_flight[at].1),
+            None => self.current.as_mut(),
+        };
+        // A dead letter that has waited for room comes here again.
+        if let Some((receipt, outcome @ RowOutcome::Acknowledged)) = row {
+            *outcome = RowOutcome::dead_letter(&dead_letter.error);
+            self.notes.refuse_row_for_one_sink(receipt, &dead_letter.sink);
+            dead_letter.row = Some(receipt.fingerprint.digest(&receipt.table.name));
+        }
     }
 
-    fn remove_in_flight_receipt(&mut self, seq: Seq) -> Option<Arc<DeliveryReceipt>> {
-        let at = self.in_flight.binary_search_by_key(&seq, |(seq, _)| *seq).ok()?;
-        self.in_flight.remove(at).map(|(_, receipt)| receipt)
+    fn index_of(&self, seq: Seq) -> Option<usize> {
+        self.in_flight.binary_search_by_key(&seq, |(seq, _)| *seq).ok()
     }
 
-    /// Signs the receipts of the records below `low`.
-    pub(super) fn confirm_receipts_before_seq(&mut self, low: Seq) {
+    fn withdraw_acknowledgement(&mut self, seq: Seq, instead: RowOutcome) {
+        if let Some((_, outcome @ RowOutcome::Acknowledged)) = self.index_of(seq).map(|at| &mut self.in_flight[at].1) {
+            *outcome = instead;
+        }
+    }
+
+    /// Settles the rows of the records below `low`.
+    pub(super) fn settle_rows_before_seq(&mut self, low: Seq) {
         for seq in self.acks.take_dropped_as_duplicates() {
-            self.remove_in_flight_receipt(seq);
+            self.withdraw_acknowledgement(seq, RowOutcome::Duplicate);
         }
         let settled = self.in_flight.partition_point(|(seq, _)| *seq < low);
         self.notes
-            .confirm_rows_for_one_sink(self.in_flight.drain(..settled).map(|(_, receipt)| receipt));
+            .settle_rows_for_one_sink(self.in_flight.drain(..settled).map(|(_, row)| row));
     }
 
     /// Returns true if the commit of `position` must wait for [`Self::is_commit_prepared`].
     pub(super) fn prepare_commit(&mut self, position: &Position) -> bool {
-        let receipts = self.in_flight.iter().map(|(_, receipt)| &**receipt);
-        self.prepared = self.notes.prepare_commit(receipts, position, self.acks.clone());
+        let rows = self
+            .in_flight
+            .iter()
+            .map(|(_, (receipt, outcome))| (&**receipt, outcome));
+        self.prepared = self.notes.prepare_commit(rows, position, self.acks.clone());
         self.prepared.is_some()
     }
 

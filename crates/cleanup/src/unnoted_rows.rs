@@ -9,12 +9,12 @@ use tailpost_core::receipt::RowFingerprint;
 use tailpost_source::{SourceError, TableError};
 use tailpost_sql::TableConnection;
 
-use super::table::{FoundRow, ScanPosition, TableToClean};
+use super::table::{FoundRow, ScanPosition, StoredOutbox};
 use super::{CleanupContext, table_index};
 
 #[derive(Debug)]
-pub(crate) struct RowsNotMarkedDelivered {
-    pub(crate) tables: Vec<TableToClean>,
+pub(crate) struct UnnotedRows {
+    pub(crate) tables: Vec<StoredOutbox>,
     database: Connection,
     /// For each table, the number of its rows in `database`.
     pub(crate) counts: Vec<u64>,
@@ -28,14 +28,14 @@ pub(crate) struct RowsNotMarkedDelivered {
 
 #[derive(Clone, Copy)]
 pub(crate) struct UnnotedRow<'a> {
-    pub(crate) table: &'a TableToClean,
+    pub(crate) table: &'a StoredOutbox,
     pub(crate) fingerprint: &'a RowFingerprint,
     /// Whether a note says that a filter has dropped the row.
     pub(crate) is_filtered: bool,
 }
 
-impl RowsNotMarkedDelivered {
-    pub(crate) fn new(tables: Vec<TableToClean>) -> Result<Self, TableError> {
+impl UnnotedRows {
+    pub(crate) fn new(tables: Vec<StoredOutbox>) -> Result<Self, TableError> {
         // The key comes before the checksum, so that the rows are near the order of their table.
         let columns =
             "(outbox INT, key BLOB, checksum BLOB, version INT, is_filtered INT, PRIMARY KEY (outbox, key, checksum))";

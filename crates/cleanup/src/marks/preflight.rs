@@ -1,0 +1,177 @@
+//! Checks that the rows can be marked, without marking any.
+
+use futures_util::future::BoxFuture;
+use tailpost_core::report::finding::Finding;
+use tailpost_core::report::{Diagnosis, Failure, diagnosis};
+use tailpost_source::progress::table_progress::with_progress;
+use tailpost_source::{SourceError, TableError};
+use tailpost_sql::{RowUpdate, SqlValue, TableConnection};
+
+use super::table::{TableToMark, mentions_column};
+use super::{MarkingConnection, MarksContext};
+
+const SUBJECT: &str = "marks";
+
+/// The lines of `tailpost check` about the marks.
+pub async fn check_marks(context: &MarksContext) -> Vec<Finding> {
+    let checked = async {
+        let mut marking = context.connect().await?;
+        let mut findings = Vec::new();
+        if let Some(table) = marking.connection.find_table_without_storage().await? {
+            let text = format!("nothing is marked in `{table}`, because a BLACKHOLE table has no rows");
+            findings.push(Finding::warning(SUBJECT, text));
+        }
+        for at in with_progress("checking the marks", Vec::from_iter(0..marking.outboxes.len())) {
+            match marking.verify_table(context, at).await {
+                Ok(()) => findings.extend(describe_table(context, &marking.prepared[&at])),
+                Err(reason) => findings.push(Finding::bad(SUBJECT, reason)),
+            }
+        }
+        marking.connection.close().await;
+        Ok::<_, SourceError>(findings)
+    };
+    Box::pin(checked)
+        .await
+        .unwrap_or_else(|error| vec![Finding::bad(SUBJECT, error.diagnosis())])
+}
+
+fn describe_table(context: &MarksContext, table: &TableToMark) -> Vec<Finding> {
+    let name = &table.stored.table.name;
+    let outcomes = if table.marks.dead_letter.is_some() {
+        "as published or as dead letters"
+    } else {
+        "as published"
+    };
+    let mut findings = vec![Finding::good(
+        SUBJECT,
+        format!("rows of `{name}` are marked {outcomes}"),
+    )];
+    let triggers = table.rules.triggers.iter().map(|trigger| {
+        diagnosis!("each mark fires the UPDATE trigger `{trigger}` of `{name}`")
+            .with_remedy("make sure that it inserts no event, and changes no column that the pipeline reads")
+    });
+    let publications = table.rules.publications.iter().map(|publication| {
+        diagnosis!(
+            "the publication `{publication}` has `{name}` too, and a mark says nothing about the delivery by another \
+             pipeline"
+        )
+        .with_remedy("let only one pipeline set these columns, and let the other readers ignore UPDATEs")
+    });
+    let condition = context
+        .backfill
+        .as_ref()
+        .and_then(|backfill| backfill.condition.as_deref());
+    let is_marked_choice = context
+        .marks
+        .columns()
+        .any(|column| condition.is_some_and(|text| mentions_column(text, column)));
+    let without_time = (is_marked_choice && !table.marks.published.has_time()).then(|| {
+        diagnosis!(
+            "the mark has no time, so `replay` and `verify` cannot tell the backfilled rows of `{name}` from those \
+             that were sent earlier, and need --before-start for them"
+        )
+        .with_remedy("if the table has a column for that time, set it to `${now}` in `marks.published`")
+    });
+    findings.extend(
+        triggers
+            .chain(publications)
+            .chain(without_time)
+            .map(|text| Finding::warning(SUBJECT, text)),
+    );
+    findings
+}
+
+impl MarksContext {
+    /// Fails if a mark could change or repeat an event, or has no row to go to. Any other fault only delays the marks,
+    /// and must not keep the pipeline from starting.
+    pub fn refuse_unsafe_marks(&self) -> BoxFuture<'_, Result<(), SourceError>> {
+        Box::pin(async move {
+            let keep_if_unsafe = |error| match error {
+                SourceError::Table(
+                    TableError::MarksOnReplica
+                    | TableError::ReadOnly
+                    | TableError::NoKey { .. }
+                    | TableError::MarkChangesEvent { .. },
+                ) => Err(error),
+                _ => Ok(()),
+            };
+            let mut marking = match self.connect().await {
+                Ok(marking) => marking,
+                Err(error) => return keep_if_unsafe(error),
+            };
+            let mut result = Ok(());
+            for at in 0..marking.outboxes.len() {
+                result = result.and(marking.prepare_table(self, at).await.map(drop).or_else(keep_if_unsafe));
+            }
+            marking.connection.close().await;
+            result
+        })
+    }
+}
+
+impl MarkingConnection {
+    /// Fails unless the table takes each mark from the DSN's user.
+    pub(super) async fn verify_table(&mut self, context: &MarksContext, at: usize) -> Result<(), Diagnosis> {
+        let table = self
+            .prepare_table(context, at)
+            .await
+            .map_err(|error| error.diagnosis())?;
+        let (stored, connection) = (&table.stored, &mut self.connection);
+        for mark in table.marks.each() {
+            let values = mark.values(&stored.table, &table.rules, "error");
+            table
+                .check_values(connection, &values)
+                .await
+                .map_err(|error| error.diagnosis())?;
+            let rehearsing = async {
+                stored.select_rows(connection, &stored.fingerprints, "FALSE").await?;
+                let condition = format!("FALSE AND {}", mark.is_set_sql(&stored.table));
+                connection
+                    .rehearse_update(&stored.table, RowUpdate { values, condition })
+                    .await
+            };
+            rehearsing.await.map_err(|error| table.explain(&error))?;
+        }
+        Ok(())
+    }
+}
+
+impl TableToMark {
+    /// The server judges a constraint only for a real row, so this evaluates it for the values alone.
+    async fn check_values(
+        &self,
+        connection: &mut TableConnection,
+        values: &[(usize, SqlValue)],
+    ) -> Result<(), TableError> {
+        let table = &self.stored.table;
+        let row = values
+            .iter()
+            .map(|(at, value)| format!("{} AS {}", value.to_literal(table.dialect), table.columns[*at].quoted));
+        let row = Vec::from_iter(row).join(", ");
+        for (at, value) in values {
+            let column = &table.table.columns[*at].name;
+            let unfit = |reason: Diagnosis| TableError::UnfitMark {
+                table: table.name.to_string(),
+                column: column.clone(),
+                reason: reason.with_remedy("correct the value, or change the column"),
+            };
+            if let (SqlValue::Text(text), Some(length)) = (value, self.rules.length_of(table, *at))
+                && text.chars().count() > length
+            {
+                return Err(unfit(diagnosis!("the column takes at most {length} characters")));
+            }
+            for (name, condition) in &self.rules.constraints {
+                let mut is_broken = false;
+                let statement = format!("SELECT 1 FROM (SELECT {row}) marked WHERE ({condition}) IS FALSE");
+                if mentions_column(condition, column) {
+                    // The query fails if the constraint also reads other columns. Then only a real row can tell.
+                    let _ = connection.for_each_row(&statement, &mut |_| is_broken = true).await;
+                }
+                if is_broken {
+                    return Err(unfit(diagnosis!("it breaks the constraint `{name}`")));
+                }
+            }
+        }
+        Ok(())
+    }
+}

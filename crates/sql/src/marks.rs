@@ -1,0 +1,281 @@
+//! Fits the marks of the pipeline file to a table's columns, and writes the SQL that sets and recognises them. This module does no I/O.
+
+use jiff::Timestamp;
+use tailpost_config::{Mark, MarkValue, MarksConfig, TableFields};
+use tailpost_core::report::{Diagnosis, diagnosis};
+use tailpost_core::row::{ColumnKind, DeclaredType, SqlScalar};
+use tailpost_core::time::time_format::TimeFormat;
+use tailpost_source::replay::truncate_to_second;
+use tailpost_source::{SqlDialect, TableError};
+
+use crate::refill::rows::is_dated_by_server;
+use crate::{ColumnUse, TableDescription, TimeColumn};
+
+const CORRECT_NAME: &str = "correct its name in `marks`, or add the column";
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum SqlValue {
+    Null,
+    Integer(i64),
+    Text(String),
+}
+
+impl SqlValue {
+    pub fn to_literal(&self, dialect: SqlDialect) -> String {
+        match self {
+            Self::Null => "NULL".to_owned(),
+            Self::Integer(number) => number.to_string(),
+            Self::Text(text) => dialect.quote_literal(text),
+        }
+    }
+}
+
+#[derive(Debug, Clone)]
+pub struct RowUpdate {
+    /// The indexes of some columns, each with its new value.
+    pub values: Vec<(usize, SqlValue)>,
+    pub condition: String,
+}
+
+impl RowUpdate {
+    /// `write_value` gives a literal, or the placeholder of a parameter.
+    pub fn to_sql(&self, table: &TableDescription, write_value: impl Fn(&SqlValue) -> String) -> String {
+        let values = self.values.iter();
+        let values = values.map(|(at, value)| format!("{} = {}", table.columns[*at].quoted, write_value(value)));
+        let values = Vec::from_iter(values).join(", ");
+        format!(
+            "UPDATE {} SET {values} WHERE {}",
+            table.quoted_with_key_index(),
+            self.condition
+        )
+    }
+}
+
+/// The parts of a table's definition that concern an UPDATE.
+#[derive(Debug, Clone, Default)]
+pub struct UpdateRules {
+    /// The names of the text columns with a limit, each with its most characters.
+    pub lengths: Vec<(String, usize)>,
+    /// Each constraint's name, with an SQL condition that no row may make false.
+    pub constraints: Vec<(String, String)>,
+    /// The SQL expressions that choose a row's partition.
+    pub partitioning: Vec<String>,
+    pub triggers: Vec<String>,
+    /// The other publications that have the table.
+    pub publications: Vec<String>,
+}
+
+#[derive(Debug, Clone)]
+enum ColumnValue {
+    Constant(SqlValue),
+    Now(TimeFormat),
+    Error,
+}
+
+/// One mark, as the indexes of its columns with their values.
+#[derive(Debug, Clone)]
+pub struct TableMark(Vec<(usize, ColumnValue)>);
+
+#[derive(Debug, Clone)]
+pub struct TableMarks {
+    pub published: TableMark,
+    /// `None` if the row of a dead letter stays as it is.
+    pub dead_letter: Option<TableMark>,
+}
+
+impl TableMarks {
+    /// `form` has the zone of the columns that have none.
+    pub fn new(table: &TableDescription, marks: &MarksConfig, form: &TimeFormat) -> Result<Self, TableError> {
+        let dead_letter = (!marks.dead_letter.is_empty()).then(|| TableMark::new(table, &marks.dead_letter, form));
+        Ok(Self {
+            published: TableMark::new(table, &marks.published, form)?,
+            dead_letter: dead_letter.transpose()?,
+        })
+    }
+
+    /// `None` unless rows of this table get marks.
+    pub(crate) fn in_use(table: &TableDescription, fields: &TableFields<'_>) -> Option<Self> {
+        Self::new(table, fields.marks?, &fields.time_form).ok()
+    }
+
+    pub fn each(&self) -> impl Iterator<Item = &TableMark> {
+        std::iter::once(&self.published).chain(&self.dead_letter)
+    }
+
+    /// The SQL condition for the rows with either mark. It is never NULL.
+    pub fn marked_sql(&self, table: &TableDescription) -> String {
+        format!(
+            "({})",
+            Vec::from_iter(self.each().map(|mark| mark.is_set_sql(table))).join(" OR ")
+        )
+    }
+
+    /// The SQL condition for the rows whose mark shows that it was set at this time or later.
+    pub(crate) fn marked_since_sql(&self, table: &TableDescription, since_us: i64) -> String {
+        let since = self.each().flat_map(|mark| {
+            mark.0.iter().filter_map(move |(at, value)| {
+                let ColumnValue::Now(form) = value else { return None };
+                // A column may have only whole seconds.
+                let [since, second] = [since_us, truncate_to_second(since_us)].map(|micros| {
+                    let time = Timestamp::from_microsecond(micros).unwrap_or_default();
+                    time_value(table, *at, form, time).to_literal(table.dialect)
+                });
+                let column = &table.columns[*at].quoted;
+                Some(format!(
+                    "{} AND ({column} >= {since} OR {column} = {second})",
+                    mark.is_set_sql(table)
+                ))
+            })
+        });
+        format!("({})", Vec::from_iter(since.chain(["FALSE".to_owned()])).join(" OR "))
+    }
+}
+
+impl TableMark {
+    fn new(table: &TableDescription, mark: &Mark, form: &TimeFormat) -> Result<Self, TableError> {
+        let unfit = |column: &str, reason| TableError::UnfitMark {
+            table: table.name.to_string(),
+            column: column.to_owned(),
+            reason,
+        };
+        let mut values = Vec::new();
+        for (name, value) in mark {
+            let at = table.column_index(name, CORRECT_NAME)?;
+            values.push((
+                at,
+                fit_value(table, at, value, form).map_err(|reason| unfit(name, reason))?,
+            ));
+        }
+        let is_set_by_insert = |(at, value): &(usize, ColumnValue)| match value {
+            ColumnValue::Now(form) => is_dated_by_server(
+                table,
+                &TimeColumn {
+                    at: *at,
+                    form: form.clone(),
+                },
+            ),
+            ColumnValue::Constant(_) | ColumnValue::Error => false,
+        };
+        match mark.first() {
+            Some((name, _)) if values.iter().all(is_set_by_insert) => Err(unfit(
+                name,
+                diagnosis!("a new row has that time too, so it would look marked")
+                    .with_remedy("add a column that only the mark sets, such as a status"),
+            )),
+            _ => Ok(Self(values)),
+        }
+    }
+
+    pub fn has_time(&self) -> bool {
+        self.0.iter().any(|(_, value)| matches!(value, ColumnValue::Now(_)))
+    }
+
+    /// The SQL condition for the rows that have this mark. It is never NULL.
+    pub fn is_set_sql(&self, table: &TableDescription) -> String {
+        let conditions = self.0.iter().map(|(at, value)| {
+            let column = &table.columns[*at].quoted;
+            match value {
+                ColumnValue::Constant(SqlValue::Null) => format!("{column} IS NULL"),
+                ColumnValue::Constant(value) => format!("{column} = {}", value.to_literal(table.dialect)),
+                // Languages write 0, the year 1 or the start of 1970 for a time that was never set.
+                ColumnValue::Now(form) if form.unit.is_some() => format!("{column} > 0"),
+                ColumnValue::Now(_) => format!("{column} > '1970-01-02'"),
+                ColumnValue::Error => format!("{column} <> ''"),
+            }
+        });
+        format!("(({}) IS TRUE)", Vec::from_iter(conditions).join(" AND "))
+    }
+
+    /// The values for one UPDATE. The error is cut to the length of its column.
+    pub fn values(&self, table: &TableDescription, rules: &UpdateRules, error: &str) -> Vec<(usize, SqlValue)> {
+        let now = Timestamp::now();
+        let value_of = |at: usize, value: &ColumnValue| match value {
+            ColumnValue::Constant(value) => value.clone(),
+            ColumnValue::Now(form) => time_value(table, at, form, now),
+            // Some limits count bytes, and no character has fewer than one.
+            ColumnValue::Error => {
+                let end = error.floor_char_boundary(rules.length_of(table, at).unwrap_or(usize::MAX));
+                SqlValue::Text(error[..end].to_owned())
+            }
+        };
+        self.0.iter().map(|(at, value)| (*at, value_of(*at, value))).collect()
+    }
+}
+
+impl UpdateRules {
+    pub fn length_of(&self, table: &TableDescription, column: usize) -> Option<usize> {
+        let name = &table.table.columns[column].name;
+        self.lengths
+            .iter()
+            .find(|(other, _)| other == name)
+            .map(|(_, length)| *length)
+    }
+}
+
+fn fit_value(
+    table: &TableDescription,
+    at: usize,
+    value: &MarkValue,
+    form: &TimeFormat,
+) -> Result<ColumnValue, Diagnosis> {
+    let is_time = matches!(
+        table.columns[at].usable_as,
+        ColumnUse::Time | ColumnUse::LocalTime | ColumnUse::Date
+    );
+    let is_bits = matches!(
+        table.table.columns[at].declared,
+        DeclaredType::Scalar(SqlScalar::Bits { .. })
+    );
+    let kind = table.column_kind(at);
+    let is_number = matches!(kind, ColumnKind::Integer | ColumnKind::Numeric | ColumnKind::Float)
+        || is_bits && table.dialect == SqlDialect::Mysql;
+    let refuse = |cause: &str, remedy: &'static str| Err(Diagnosis::from(cause.to_owned()).with_remedy(remedy));
+    let constant = match value {
+        MarkValue::Null => SqlValue::Null,
+        MarkValue::Now(unit @ None) if is_time => {
+            return Ok(ColumnValue::Now(TimeFormat {
+                unit: *unit,
+                ..form.clone()
+            }));
+        }
+        MarkValue::Now(unit @ Some(_)) if is_number => {
+            return Ok(ColumnValue::Now(TimeFormat {
+                unit: *unit,
+                zone: None,
+            }));
+        }
+        _ if is_time => return refuse("the column holds a time", "write `${now}` or `null`"),
+        MarkValue::Now(_) if is_number => {
+            return refuse(
+                "the column holds a number",
+                "name the unit of the time, as in `${now:s}` or `${now:ms}`",
+            );
+        }
+        MarkValue::Now(_) => return refuse("the column holds no time", "choose a column with a time type"),
+        MarkValue::Error if kind == ColumnKind::Text => return Ok(ColumnValue::Error),
+        MarkValue::Error => return refuse("the column holds no text", "choose a column with a text type"),
+        MarkValue::Boolean(value) if is_number => SqlValue::Integer((*value).into()),
+        MarkValue::Integer(number) if is_number => SqlValue::Integer(*number),
+        MarkValue::Text(text) if is_number => match text.parse() {
+            Ok(number) => SqlValue::Integer(number),
+            Err(_) => return refuse("the column holds a number", "write a whole number"),
+        },
+        MarkValue::Boolean(value) => SqlValue::Text(value.to_string()),
+        MarkValue::Integer(number) => SqlValue::Text(number.to_string()),
+        MarkValue::Text(text) => SqlValue::Text(text.clone()),
+    };
+    Ok(ColumnValue::Constant(constant))
+}
+
+/// The session's time zone must be UTC.
+fn time_value(table: &TableDescription, at: usize, form: &TimeFormat, time: Timestamp) -> SqlValue {
+    if let Some(unit) = form.unit {
+        return SqlValue::Integer(i64::try_from(time.as_nanosecond() / unit.nanos()).unwrap_or(i64::MAX));
+    }
+    let (zone, pattern) = match table.columns[at].usable_as {
+        ColumnUse::Date => (form.zone_or_utc(), "%Y-%m-%d"),
+        ColumnUse::LocalTime => (form.zone_or_utc(), "%Y-%m-%d %H:%M:%S%.6f"),
+        _ => (jiff::tz::TimeZone::UTC, "%Y-%m-%d %H:%M:%S%.6f"),
+    };
+    SqlValue::Text(zone.to_datetime(time).strftime(pattern).to_string())
+}
