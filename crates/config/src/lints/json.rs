@@ -80,6 +80,7 @@ fn render_sample(text: &str) -> Option<String> {
     let segments = split_into_segments(text).ok()?;
     let pieces = segments.iter().map(|segment| match segment {
         TextSegment::Literal(text) => text.as_str(),
+        TextSegment::Placeholder(name) if name.starts_with(FieldConversion::Members.prefix()) => "\"x\":1",
         TextSegment::Placeholder(name) if find_prefix(name).is_some() => "\"x\"",
         TextSegment::Placeholder(name) if is_text_field(name) => "x",
         TextSegment::Placeholder(_) => "1",

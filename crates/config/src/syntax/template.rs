@@ -42,6 +42,8 @@ pub enum FieldConversion {
     String,
     /// As `String`, but instead of null, the whole member is left out of its object.
     OptionalString,
+    /// The members of an object, without its braces.
+    Members,
 }
 
 impl FieldConversion {
@@ -53,6 +55,7 @@ impl FieldConversion {
             Self::String,
             Self::OptionalString,
             Self::Optional,
+            Self::Members,
             Self::Time,
         ]
         .into_iter()
@@ -77,6 +80,7 @@ impl FieldConversion {
                 PREFIXES[usize::from(decimals.min(9))]
             }
             Self::Stored => "stored:",
+            Self::Members => "members:",
             Self::String => "string:",
             Self::OptionalString => "optional:string:",
         }

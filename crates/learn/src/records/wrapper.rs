@@ -1,4 +1,4 @@
-//! Guesses the `payload_template` of a poller that puts the payload into a JSON object of its own.
+//! Guesses the `payload_template` of a poller that puts the payload, or its members, into a JSON object of its own.
 
 use std::cmp::Reverse;
 use std::collections::HashSet;
@@ -21,7 +21,7 @@ const MAX_MEMBERS: usize = 100;
 /// A poller sends most rows within this time.
 const SENDING_SECONDS: i64 = 86_400;
 
-/// `None` unless one member has a whole JSON column. A template of a payload's single members would fail for other events.
+/// `None` unless the value has a whole JSON column. A template of a payload's single members would fail for other events.
 pub(super) fn propose_wrapper(examples: &Examples<'_>) -> Option<Proposal> {
     let parse = |record: &&Record| SampledValue::parse(record.value.as_ref()?);
     let values: Vec<_> = examples.records.iter().map(parse).collect::<Option<_>>()?;
@@ -138,7 +138,10 @@ impl WrapperSearch<'_> {
 
     /// The members keep their order in the fullest object. A member without an explanation is left out.
     fn explain_object(&mut self, values: &[SampledValue], others: &[SampledValue], depth: usize) -> Option<String> {
-        let objects = Vec::from_iter(values.iter().map(|value| value.members().unwrap_or_default()));
+        let mut objects = Vec::from_iter(values.iter().map(|value| value.members().unwrap_or_default()));
+        let mut spliced = self.take_spliced_column(&mut objects);
+        // The other records have members of their own payloads.
+        let others = if spliced.is_some() { &[] } else { others };
         let example = objects
             .iter()
             .find(|members| !members.is_empty())
@@ -161,7 +164,12 @@ impl WrapperSearch<'_> {
             .filter(|name| seen.insert(*name));
         let space = if self.has_spaces { " " } else { "" };
         let mut members = Vec::new();
-        for name in names.take(MAX_MEMBERS) {
+        for (at, name) in names.take(MAX_MEMBERS).enumerate() {
+            members.extend(
+                spliced
+                    .take_if(|(place, _)| *place == at)
+                    .map(|(_, placeholder)| placeholder),
+            );
             let [values, others] = [&objects, &others].map(|objects| {
                 let values = objects
                     .iter()
@@ -183,7 +191,44 @@ impl WrapperSearch<'_> {
                 )),
             }
         }
+        members.extend(spliced.map(|(_, placeholder)| placeholder));
         Some(format!("{{{}}}", members.join(&format!(",{space}"))))
+    }
+
+    /// Finds a column whose members all objects have beside some others, and takes those members out. Returns the
+    /// number of members before them, and the column's placeholder.
+    fn take_spliced_column(&mut self, objects: &mut [Vec<(String, Bytes)>]) -> Option<(usize, String)> {
+        let has_member = |object: &[(String, Bytes)], (name, json): &(String, Bytes)| {
+            let [ours, theirs] = [Some(json), find_member(object, name)].map(|json| json.and_then(SampledValue::parse));
+            ours.zip(theirs)
+                .is_some_and(|(ours, theirs)| ours.has_content_of(&theirs) != Some(false))
+        };
+        let (field, own) = self
+            .fields
+            .all()
+            .filter(|field| field.is_column() && field.is_sent)
+            .find_map(|field| {
+                let own: Vec<_> = field.values.iter().map(SampledValue::members).collect::<Option<_>>()?;
+                let pairs = || own.iter().zip(&*objects);
+                let fits = pairs().all(|(own, object)| own.iter().all(|member| has_member(object, member)))
+                    && pairs().any(|(own, object)| (1..object.len()).contains(&own.len()));
+                fits.then_some((field, own))
+            })?;
+        let is_own = |own: &[(String, Bytes)], name: &str| find_member(own, name).is_some();
+        let mut places = own
+            .iter()
+            .zip(&*objects)
+            .filter_map(|(own, object)| object.iter().position(|(name, _)| is_own(own, name)));
+        let place = places.next()?;
+        own.iter()
+            .zip(objects)
+            .for_each(|(own, object)| object.retain(|(name, _)| !is_own(own, name)));
+        self.has_payload = true;
+        self.proposal.columns.extend([field.path.clone()]);
+        Some((
+            place,
+            format_placeholder(&[FieldConversion::Members.prefix(), &field.path].concat()),
+        ))
     }
 
     fn explain_constant(&mut self, part: &SampledPart<'_>, values: &[SampledValue]) -> Option<String> {

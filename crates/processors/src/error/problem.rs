@@ -36,6 +36,9 @@ pub enum EventProblem {
     #[error("the event lacks the field `{field}`, which the sink's `{key}` needs")]
     #[remedy("add the field, or correct `{key}`")]
     NoSinkPayload { key: &'static str, field: String },
+    #[error("`{field}` holds no JSON object, which `members:` in the sink's `payload_template` needs")]
+    #[remedy("correct the event, or give the field a member of its own, with `json:`")]
+    NoObjectForTemplate { field: String },
     #[error(
         "`{field}` holds no headers: expected a JSON object, a list of pairs, an hstore, or two arrays of one length"
     )]
@@ -309,6 +312,7 @@ impl EventProblem {
             | Self::NoAdditionalField { .. }
             | Self::NoTimestamp { .. }
             | Self::NoTimeForTemplate { .. }
+            | Self::NoObjectForTemplate { .. }
             | Self::NoPartition { .. }
             | Self::NoRetrySetting { .. }
             | Self::NoHeaders { .. }

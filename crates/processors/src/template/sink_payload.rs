@@ -2,7 +2,7 @@
 //!
 //! A text is written with JSON's escapes but without quotes, so that it cannot end the string that the template puts it
 //! in. The same escapes are valid in SPARQL and Turtle. Any other value is written as JSON.
-//! A placeholder with a conversion always gives one whole JSON value.
+//! A placeholder with a conversion gives one whole JSON value, except that `members:` gives any number of members.
 
 use std::ops::Range;
 
@@ -22,7 +22,7 @@ pub(crate) fn render_payload_template<'a, F>(
     template: &CompiledTemplate<F>,
     find: impl Fn(&F) -> FieldLookupResult<'a>,
 ) -> Result<Bytes, EventProblem> {
-    let (mut out, mut optional_nulls) = (Vec::new(), Vec::new());
+    let (mut out, mut gaps) = (Vec::new(), Vec::new());
     template.render_bytes_with(&mut out, |out, place, name, conversion| {
         let start = out.len();
         match find(place) {
@@ -46,31 +46,50 @@ pub(crate) fn render_payload_template<'a, F>(
             conversion,
             Some(FieldConversion::Optional | FieldConversion::OptionalString)
         );
-        if is_optional && out[start..] == *NULL {
-            optional_nulls.push(start);
+        if conversion == Some(FieldConversion::Members) {
+            match out[start..] {
+                [b'{', .., b'}'] => {
+                    out.remove(start);
+                    out.pop();
+                }
+                _ if out[start..] == *NULL => out.truncate(start),
+                _ => return Err(EventProblem::NoObjectForTemplate { field: name.to_owned() }),
+            }
+        }
+        if is_optional && out[start..] == *NULL || conversion == Some(FieldConversion::Members) && out.len() == start {
+            gaps.push(start..out.len());
         }
         Ok(())
     })?;
-    for start in optional_nulls.into_iter().rev() {
-        if let Some(member) = find_member_with_comma(&out, start..start + NULL.len()) {
+    for gap in gaps.into_iter().rev() {
+        let member = if gap.is_empty() {
+            Some(gap)
+        } else {
+            find_member(&out, gap)
+        };
+        if let Some(member) = member.and_then(|member| with_one_comma(&out, member)) {
             out.drain(member);
         }
     }
     Ok(Bytes::from(out))
 }
 
-/// Where the member with this value is, together with one comma beside it. `None` if the value is not a member's.
-fn find_member_with_comma(json: &[u8], value: Range<usize>) -> Option<Range<usize>> {
+/// Where the member with this value is. `None` if the value is not a member's.
+fn find_member(json: &[u8], value: Range<usize>) -> Option<Range<usize>> {
     let up_to_name = json.get(..value.start)?.trim_ascii_end().strip_suffix(b":")?;
     let up_to_name = up_to_name.trim_ascii_end().strip_suffix(b"\"")?;
     let is_opening_quote = |at: &usize| up_to_name[*at] == b'"' && !up_to_name[..*at].ends_with(b"\\");
-    let name_start = (0..up_to_name.len()).rfind(is_opening_quote)?;
-    if let Some(before_comma) = json[..name_start].trim_ascii_end().strip_suffix(b",") {
-        return Some(before_comma.len()..value.end);
+    Some((0..up_to_name.len()).rfind(is_opening_quote)?..value.end)
+}
+
+/// Widens the place of a member by one comma beside it, if there is one.
+fn with_one_comma(json: &[u8], member: Range<usize>) -> Option<Range<usize>> {
+    if let Some(before_comma) = json.get(..member.start)?.trim_ascii_end().strip_suffix(b",") {
+        return Some(before_comma.len()..member.end);
     }
-    let after = json.get(value.end..)?;
+    let after = json.get(member.end..)?;
     let after_comma = after.trim_ascii_start().strip_prefix(b",");
-    Some(name_start..json.len() - after_comma.map_or(after, <[u8]>::trim_ascii_start).len())
+    Some(member.start..json.len() - after_comma.map_or(after, <[u8]>::trim_ascii_start).len())
 }
 
 fn is_string(conversion: Option<FieldConversion>) -> bool {
@@ -86,7 +105,7 @@ fn write_field(
     name: &str,
     conversion: Option<FieldConversion>,
 ) -> Result<(), EventProblem> {
-    use FieldConversion::{Json, Optional, OptionalString, Stored, Time, TimeWithDecimals};
+    use FieldConversion::{Json, Members, Optional, OptionalString, Stored, Time, TimeWithDecimals};
     if conversion == Some(Stored) && field.is_json() {
         let stored = field.bytes().filter(|stored| !stored.is_empty());
         out.extend_from_slice(stored.as_deref().unwrap_or(NULL));
@@ -106,8 +125,10 @@ fn write_field(
     let text = text.as_str();
     match conversion {
         None => write_json_escaped(out, text),
-        Some(Json | Optional | Stored) if field.is_number_or_boolean() => out.extend_from_slice(text.as_bytes()),
-        Some(Json | Optional | Stored) => {
+        Some(Json | Members | Optional | Stored) if field.is_number_or_boolean() => {
+            out.extend_from_slice(text.as_bytes())
+        }
+        Some(Json | Members | Optional | Stored) => {
             let document = json::compact(text, Default::default());
             match document.filter(|json| !field.is_json() && matches!(json[..], [b'{' | b'[', ..])) {
                 Some(_) if conversion == Some(Stored) => out.extend_from_slice(text.as_bytes()),
@@ -137,6 +158,7 @@ mod tests {
     #[test]
     fn an_optional_member_without_a_value_is_left_out_together_with_one_comma() {
         let (seven, null) = (Bytes::from("7"), Bytes::from("null"));
+        let (object, empty) = (Bytes::from(r#"{"x": [1], "y": "}"}"#), Bytes::from("{ }"));
         for (template, expected) in [
             (r#"{"a": ${optional:seven}, "b": ${optional:p.absent}}"#, r#"{"a": 7}"#),
             (r#"{"a": ${optional:null}, "b": 1}"#, r#"{"b": 1}"#),
@@ -149,6 +171,13 @@ mod tests {
             (r#"{"a":{"b \"c\"":${optional:null}},"d":1}"#, r#"{"a":{},"d":1}"#),
             (r#"["a:",${optional:null}]"#, r#"["a:",null]"#),
             ("${optional:null}", "null"),
+            (r#"{${members:object}, "b": 1}"#, r#"{"x":[1],"y":"}", "b": 1}"#),
+            (r#"{"b":1,${members:empty},${members:p.absent}}"#, r#"{"b":1}"#),
+            (
+                r#"{${members:null}, ${members:empty}, "a":${optional:null}, "b":1}"#,
+                r#"{"b":1}"#,
+            ),
+            (r#"{${members:seven}}"#, "no object"),
             (
                 r#"{"a":${optional:string:seven},"b":${optional:string:null},"c":${string:absent}}"#,
                 r#"{"a":"7","c":null}"#,
@@ -166,10 +195,18 @@ mod tests {
                         text: &null,
                         kind: Json,
                     },
+                    "object" => FieldValue::Cell {
+                        text: &object,
+                        kind: Text,
+                    },
+                    "empty" => FieldValue::Cell {
+                        text: &empty,
+                        kind: Json,
+                    },
                     _ => FieldValue::Missing,
                 })
             });
-            assert_eq!(rendered.unwrap(), expected, "{template}");
+            assert_eq!(rendered.unwrap_or(Bytes::from("no object")), expected, "{template}");
         }
     }
 
