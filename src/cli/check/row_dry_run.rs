@@ -143,7 +143,7 @@ impl SampleRowDryRun {
             .filter(|_| sample.selection == SelectedAs::Outbox)
         {
             let text = diagnosis!("`{column}` has times in the future, but tailpost sends each event at its commit")
-                .with_remedy("if that time should delay the event, let the application write the row when it is due");
+                .with_remedy("if that time should delay the event, write the row when it is due: see docs/operate/scheduled-events.md");
             self.findings.push(Finding::warning(&subject, text));
         }
         for single in pipeline.single_sink_pipelines() {

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use jiff::Timestamp;
 use tailpost_config::pipeline::FieldForm;
-use tailpost_core::time::future::{SampledTimes, TimeColumnType, columns_with_future_times};
+use tailpost_core::time::future::{DELAY_NAMES, SampledTimes, TimeColumnType, columns_with_future_times};
 use tailpost_learn::field::{EventField, matches_any_ignoring_affixes, name_contains_any_part};
 use tailpost_learn::mapping::{ColumnMapping, has_structured_content};
 use tailpost_learn::remarks::quoted_list;
@@ -18,9 +18,6 @@ use super::forms::StoredForms;
 
 /// Parts of the names of the columns in which a poller keeps its progress.
 const PROGRESS: &str = "status state publish process sent dispatch deliver attempt retr lock error";
-/// Parts of the names of the columns that hold an event back.
-const DELAYS: &str = "schedul availableat delay notbefore visibleat deliverat deliverafter publishat \
-    publishafter processafter sendat sendafter runat";
 /// Parts of the names of the columns that say how a poller must decode the payload.
 const ENCODINGS: &str = "compress encrypt encod base64 gzip";
 
@@ -155,10 +152,11 @@ fn warn_of_delays(table: &FoundTable, unsent: &[&FoundColumn], dialogue: &mut Us
     });
     let mut names = BTreeSet::from_iter(columns_with_future_times(&Vec::from_iter(times), Timestamp::now()));
     let unsent_names = unsent.iter().map(|column| column.name.as_str());
-    names.extend(unsent_names.filter(|name| name_contains_any_part(name, DELAYS)));
+    names.extend(unsent_names.filter(|name| name_contains_any_part(name, DELAY_NAMES)));
     if !names.is_empty() {
         dialogue.add_warning(format!(
-            "tailpost sends each event at its commit, and does not wait for {}, which can have future times.",
+            "tailpost sends each event at its commit, and does not wait for {}, which can have future times. \
+             docs/operate/scheduled-events.md has a recipe.",
             quoted_list(names)
         ));
     }

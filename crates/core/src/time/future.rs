@@ -4,6 +4,10 @@ use jiff::{SignedDuration, Timestamp};
 
 use super::time_format::TimeFormat;
 
+/// Parts of the names of the columns that hold an event back.
+pub const DELAY_NAMES: &str = "schedul availableat delay notbefore visibleat deliverat deliverafter publishat \
+    publishafter processafter sendat sendafter runat";
+
 /// Two clocks may differ by this much.
 const MARGIN: SignedDuration = SignedDuration::from_mins(1);
 /// No local time is further ahead of UTC.
@@ -35,6 +39,23 @@ impl SampledTimes<'_> {
     }
 }
 
+/// Whether a row that was committed at `committed_us` is due later. If no zone is known, only the row's own time, `written`,
+/// shows how far the application's local time is ahead.
+pub fn is_due_later(due: &[u8], written: Option<&[u8]>, form: &TimeFormat, committed_us: i64) -> bool {
+    let parse = |text| Timestamp::from_microsecond(form.parse_epoch_micros(text)?).ok();
+    let committed = Timestamp::from_microsecond(committed_us).unwrap_or_default();
+    let Some(time) = parse(due).filter(|time| time.duration_since(committed) > MARGIN) else {
+        return false;
+    };
+    let has_zone = form.zone.is_some()
+        || due.iter().all(u8::is_ascii_digit)
+        || str::from_utf8(due).is_ok_and(|text| text.parse::<Timestamp>().is_ok());
+    let ahead = written
+        .and_then(parse)
+        .map_or(EASTMOST, |written| written.duration_since(committed).min(EASTMOST));
+    has_zone || time.duration_since(committed) > ahead + MARGIN
+}
+
 pub fn columns_with_future_times<'a>(columns: &[SampledTimes<'a>], now: Timestamp) -> Vec<&'a str> {
     let rows = 0..columns.first().map_or(0, |column| column.cells.len());
     // A row's earliest time tells when it was written. That shows how far the application's local time is ahead.
@@ -57,6 +78,33 @@ pub fn columns_with_future_times<'a>(columns: &[SampledTimes<'a>], now: Timestam
 mod tests {
     use super::TimeColumnType::{Instant, Integer, Local};
     use super::*;
+
+    #[test]
+    fn a_row_is_due_later_only_if_no_local_clock_explains_its_time() {
+        let committed: Timestamp = "2026-01-01T12:00:00Z".parse().unwrap();
+        for (due, written, expected) in [
+            ("2026-01-01 12:05:00+00", None, true),
+            ("2026-01-01 12:00:30+00", None, false),
+            ("2026-01-01 20:00:00", None, false),
+            ("2026-01-02 12:00:00", None, true),
+            ("2026-01-01 20:00:00", Some("2026-01-01 20:00:00"), false),
+            ("2026-01-01 12:05:00", Some("2026-01-01 12:00:00"), true),
+            ("1800000000", None, true),
+            ("30", None, false),
+        ] {
+            let written = written.map(str::as_bytes);
+            assert_eq!(
+                is_due_later(
+                    due.as_bytes(),
+                    written,
+                    &TimeFormat::default(),
+                    committed.as_microsecond()
+                ),
+                expected,
+                "{due}"
+            );
+        }
+    }
 
     #[test]
     fn a_future_time_is_found_under_any_name_and_a_local_clock_gives_no_alarm() {

@@ -14,6 +14,7 @@ use super::checkpoint_echo::CheckpointEchoFilter;
 use super::horizons::{HorizonRecorder, HorizonWatch};
 use super::read_ahead::{ReadAhead, ReadAheadShare};
 use super::run_history::RunHistoryRecorder;
+use crate::channel::due_times::DueTimeWatch;
 use crate::channel::receipts::RowFingerprinter;
 use crate::layouts::LayoutUnpacker;
 use crate::replay::ReplayFilter;
@@ -28,7 +29,8 @@ pub struct BatchSender {
     share: ReadAheadShare,
     /// `None` unless an outbox processor has a layout.
     unpacker: Option<LayoutUnpacker>,
-    /// `None` unless the pipeline has a cleanup.
+    due_times: DueTimeWatch,
+    /// `None` unless the pipeline marks or deletes rows.
     receipts: Option<RowFingerprinter>,
     /// `None` unless this is a replay that leaves events out here.
     replayed: Option<ReplayFilter>,
@@ -52,6 +54,7 @@ impl BatchSender {
             echo: CheckpointEchoFilter::Off,
             share: ReadAheadShare::from_read_ahead(ReadAhead::default()),
             unpacker: None,
+            due_times: DueTimeWatch::default(),
             receipts: None,
             replayed: None,
             run_history: RunHistoryRecorder::default(),
@@ -89,6 +92,7 @@ impl BatchSender {
     pub fn set_outbox_fields(&mut self, fields: &OutboxFields) {
         self.receipts = fields.tracks_delivered_rows().then(|| RowFingerprinter::new(fields));
         self.run_history = RunHistoryRecorder::new(fields);
+        self.due_times.fields = fields.clone();
         self.unpacker = LayoutUnpacker::new(fields);
     }
 
@@ -191,6 +195,7 @@ impl BatchSender {
                 .as_ref()
                 .map_or(0, |status| status.replay_slot_created_at_us()),
         );
+        self.due_times.warn_of_row_that_is_due_later(batch);
         if let Some(receipts) = &mut self.receipts {
             receipts.attach_row_fingerprints(batch);
         }
