@@ -25,7 +25,7 @@ use tailpost_readers::read_back::NewerIf;
 use tailpost_readers::replay::newer_records::{
     NewerRecordGuard, ReplayedTopics, may_erase_newer_record, warn_if_newer_records_may_be_erased,
 };
-use tailpost_stores::audit::{AuditEntry, AuditOutcome, DispatchLog};
+use tailpost_stores::audit::{AuditEntry, AuditOutcome, DispatchLog, ReplayedAuditLines};
 use tailpost_stores::dead_letters::access::OpenedDeadLetterStore;
 use tailpost_stores::dead_letters::given_up::uses_given_up_events_store;
 use tailpost_stores::dead_letters::{
@@ -264,6 +264,8 @@ struct DeadLetterReplayer<'a, 'p> {
     /// The dead letters that are sent next, all to one sink.
     group: Vec<PreparedLetter<'a>>,
     dispatches: Option<DispatchLog>,
+    /// `None` also if the events do not go to their own target.
+    audit: Option<ReplayedAuditLines>,
     pace: Option<Interval>,
     /// Whether JSON, records or dispatch records go to standard output. If so, progress lines must not go there.
     is_stdout_taken: bool,
@@ -310,6 +312,8 @@ impl<'a, 'p> DeadLetterReplayer<'a, 'p> {
             } else {
                 DispatchLog::open(pipeline, arguments.target.chosen.state_dir(), arguments.otlp.as_deref())?
             },
+            audit: ReplayedAuditLines::new(pipeline, arguments.target.chosen.state_dir())
+                .filter(|_| arguments.to.is_none()),
             pace: arguments.rate.map(|rate| {
                 let mut pace = interval(Duration::from_secs(1) / rate);
                 pace.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -504,6 +508,13 @@ impl<'a, 'p> DeadLetterReplayer<'a, 'p> {
         if let Some(why) = why {
             marked?;
             return self.count_and_print_failure(id, &why);
+        }
+        let entry = || AuditEntry {
+            repeated: self.arguments.again,
+            ..replay_audit_entry(letter, &record, None)
+        };
+        if let Some(Err(error)) = self.audit.as_ref().map(|audit| audit.add(&letter.sink, &entry())) {
+            complain!("cannot write the audit line of dead letter {id}: {error}");
         }
         self.counts.published += 1;
         self.list_delivered_row(sink, letter, &record);

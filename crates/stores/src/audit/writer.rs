@@ -4,9 +4,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::mpsc::Receiver;
+use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use tailpost_clients::backoff::Backoff;
 use tailpost_core::position::Position;
@@ -24,6 +24,8 @@ use super::shared_log::SharedAuditLog;
 /// The first delay before a failed audit log write is retried. The delay doubles up to `MAX_RETRY_DELAY`.
 const FIRST_RETRY_DELAY: Duration = Duration::from_millis(100);
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(5);
+
+const REPLAYED_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A task for the audit writer thread.
 #[derive(Debug)]
@@ -59,6 +61,9 @@ pub(super) struct AuditWriter {
     has_trouble: bool,
     /// Whether the last write of dispatch records failed. This keeps the error from being logged for every batch.
     has_lost: bool,
+    /// When to look for the lines of replayed dead letters; `None` until the audit log is open.
+    next_replayed: Option<Instant>,
+    has_warned_of_replayed: bool,
 }
 
 impl AuditWriter {
@@ -77,6 +82,8 @@ impl AuditWriter {
             stop,
             has_trouble: false,
             has_lost: false,
+            next_replayed: None,
+            has_warned_of_replayed: false,
         }
     }
 
@@ -84,7 +91,7 @@ impl AuditWriter {
     pub(super) fn run(mut self, jobs: &Receiver<AuditJob>) {
         // For each sink, the number of lines of its last commit that are not in the audit log yet.
         let mut committing: BTreeMap<String, usize> = BTreeMap::new();
-        while let Ok(job) = jobs.recv() {
+        while let Some(job) = self.next_job(jobs) {
             let goes_on = match job {
                 AuditJob::Open => self.retry_until_ok_or_stopped(|shared_log| shared_log.lock_audit_log().open()),
                 AuditJob::Write { port, entries } => {
@@ -125,6 +132,7 @@ impl AuditWriter {
             if !goes_on {
                 return;
             }
+            self.next_replayed.get_or_insert_with(Instant::now);
         }
         // On a clean stop, remove the prepared files whose lines are all in the audit log. The next start recovers from
         // any that remain.
@@ -136,6 +144,31 @@ impl AuditWriter {
                 .filter_map(|(name, lines)| (*lines == 0).then_some(name))
             {
                 let _ = PreparedLinesFile::new(&shared_log.path, name).remove();
+            }
+        }
+    }
+
+    /// Takes the lines of replayed dead letters while it waits. `None` when all senders are dropped.
+    fn next_job(&mut self, jobs: &Receiver<AuditJob>) -> Option<AuditJob> {
+        let (Some(shared_log), Some(next)) = (&self.shared_log, &mut self.next_replayed) else {
+            return jobs.recv().ok();
+        };
+        loop {
+            if *next <= Instant::now() {
+                *next = Instant::now() + REPLAYED_POLL_INTERVAL;
+                let taken = shared_log.take_replayed_lines();
+                if let (Err(error), false) = (&taken, self.has_warned_of_replayed) {
+                    log_failure!(
+                        warn,
+                        error = error,
+                        "the lines of replayed dead letters are not in the audit log yet"
+                    );
+                }
+                self.has_warned_of_replayed = taken.is_err();
+            }
+            match jobs.recv_timeout(REPLAYED_POLL_INTERVAL) {
+                Err(RecvTimeoutError::Timeout) => {}
+                received => return received.ok(),
             }
         }
     }
