@@ -107,6 +107,13 @@ groups:
         annotations:
           summary: "Pipeline {{ $labels.pipeline }} restarts repeatedly"
           description: "The pipeline's source or sink restarted {{ $value | humanize }} times in the last hour."
+      - alert: TailpostRetrying
+        expr: tailpost_retrying_events >= 50
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Pipeline {{ $labels.pipeline }} retries many events"
+          description: "{{ $value | humanize }} events are being retried. tailpost status names the oldest, with their errors."
       - alert: TailpostPendingEvents
         expr: tailpost_pending_events + tailpost_in_flight_events * (tailpost_oldest_unpublished_seconds >= bool 1) >= 200
         for: 5m

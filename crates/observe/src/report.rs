@@ -14,7 +14,7 @@ use tailpost_core::skip::SkipReason;
 use tailpost_core::status::group_view::GroupView;
 use tailpost_core::status::{
     BusyKey, KeptRows, MarkProgress, NotReady, OldestEvent, PipelinePart, PipelineStatus, RestartWait, RetainedLog,
-    SinkRetry, SinkSnapshot, State,
+    RetriedEvent, SinkRetry, SinkSnapshot, State,
 };
 
 use super::problems::Problem;
@@ -142,6 +142,8 @@ pub struct SinkReport {
     /// A risk that does not keep the sink from working.
     pub(crate) warning: Option<Diagnosis>,
     pub retry: Option<SinkRetryReport>,
+    /// The oldest few of the events that are being retried.
+    pub(crate) retried_events: Vec<RetriedEvent>,
     pub published: u64,
     /// Number of published events that the target says it dropped as repeats.
     pub dropped_repeats: u64,
@@ -167,6 +169,7 @@ impl From<SinkSnapshot> for SinkReport {
             busy_key: sink.busy_key,
             warning: sink.warning,
             retry: sink.retry.map(SinkRetryReport::from),
+            retried_events: sink.retried_events,
             published: sink.published,
             dropped_repeats: sink.dropped_repeats,
             dead: sink.dead_lettered,
@@ -351,6 +354,9 @@ impl PipelineReport {
     /// Removes the keys of events, for a reader without the token.
     pub(super) fn hide_event_keys(&mut self) {
         if let Some(event) = &mut self.oldest_event {
+            event.key = None;
+        }
+        for event in self.sinks.iter_mut().flat_map(|sink| &mut sink.retried_events) {
             event.key = None;
         }
         for busy in self.sinks.iter_mut().filter_map(|sink| sink.busy_key.as_mut()) {
@@ -740,6 +746,7 @@ pub(super) mod tests {
         report.pipelines[0].denied.push("a right".into());
         for pipeline in &mut report.pipelines {
             pipeline.sinks[0].busy_key = Some(BusyKey::default());
+            pipeline.sinks[0].retried_events = vec![RetriedEvent::default()];
             pipeline.kept_rows = Some(KeptRows { rows: 0, text: None });
             pipeline.marks = Some(MarkProgress::default());
             pipeline.backfill = Some(BackfillReport { rows: 1, total: None });

@@ -35,6 +35,7 @@ pub(super) enum Fact {
     KeptRows,
     OldestUnpublished,
     OldestEvent,
+    Retrying,
     BusyKey,
     Warning,
     Lag,
@@ -76,6 +77,7 @@ impl Fact {
             Self::KeptRows => "kept rows",
             Self::OldestUnpublished => "oldest unpublished",
             Self::OldestEvent => "oldest event",
+            Self::Retrying => "retrying",
             Self::BusyKey => "busy key",
             Self::Warning => "warning",
             Self::Lag => "lag",
@@ -192,6 +194,9 @@ pub(super) fn status_detail_lines(pipeline: &PipelineReport) -> Vec<StatusLine> 
             .as_ref()
             .map(|event| describe_oldest_event(event, event_error)),
     );
+    describe_retried_events(p)
+        .into_iter()
+        .for_each(|line| say(Fact::Retrying, Some(line)));
     p.sinks
         .iter()
         .for_each(|sink| say(Fact::BusyKey, describe_backlogged_key(sink)));
@@ -268,6 +273,38 @@ fn describe_oldest_event(event: &OldestEvent, error: Option<String>) -> String {
     let key = event.key.as_ref().map(|key| format!("key {key}, "));
     let [id, key, target, error] = [id, key, target, error].map(Option::unwrap_or_default);
     format!("{id}{key}at {position}, for sink {sink}{target}, attempts {attempts}{error}")
+}
+
+/// One line for each retried event but the oldest. A line does not repeat the cause of the line before it.
+fn describe_retried_events(p: &PipelineReport) -> Vec<String> {
+    let oldest = p.oldest_event.as_ref();
+    let mut previous = oldest.and_then(|event| Some(event.last_error.as_ref()?.cause()));
+    let mut lines = Vec::new();
+    for sink in &p.sinks {
+        let is_shown = oldest.is_some_and(|oldest| {
+            oldest.sink == sink.id && sink.retried_events.first().is_some_and(|first| first.id == oldest.id)
+        });
+        for event in sink.retried_events.iter().skip(usize::from(is_shown)) {
+            let id = event
+                .id
+                .as_ref()
+                .map(|id| format!("id {}, ", id.replace(char::is_control, "\u{fffd}")));
+            let key = event.key.as_ref().map(|key| format!("key {key}, "));
+            let [id, key] = [id, key].map(Option::unwrap_or_default);
+            let cause = event.last_error.cause();
+            let error = if previous.replace(cause) == Some(cause) {
+                "the same error".to_owned()
+            } else {
+                format!("last error: {cause}")
+            };
+
+            lines.push(format!(
+                "{id}{key}for sink {}, attempts {}; {error}",
+                sink.id, event.attempts
+            ));
+        }
+    }
+    lines
 }
 
 fn describe_backlogged_key(sink: &SinkReport) -> Option<String> {

@@ -62,6 +62,9 @@ struct AlertCheckArguments {
     /// Alert at this number of restarts of a source or sink [default: 50]
     #[arg(long, value_name = "COUNT", env = "TAILPOST_ALERT_RESTARTS", value_parser = parse_count_limit, hide_short_help = true)]
     restarts: Option<AlertLimit<u64>>,
+    /// Alert at this number of events that an HTTP or queue sink is retrying [default: 50]
+    #[arg(long, value_name = "COUNT", env = "TAILPOST_ALERT_RETRYING", value_parser = parse_count_limit, hide_short_help = true)]
+    retrying: Option<AlertLimit<u64>>,
     /// Alert at this number of events that were read and are waiting to be published [default: 200]
     #[arg(long, value_name = "COUNT", env = "TAILPOST_ALERT_PENDING_EVENTS", value_parser = parse_count_limit, hide_short_help = true)]
     pending_events: Option<AlertLimit<u64>>,
@@ -114,6 +117,7 @@ impl AlertCheckArguments {
             dead_letters: self.dead_letters,
             skipped: self.skipped,
             restarts: self.restarts,
+            retrying: self.retrying,
             pending_events: self.pending_events,
             oldest_unpublished: self.oldest_unpublished,
             stalled: self.stalled,
@@ -302,6 +306,7 @@ mod tests {
             ("dead-letters", count(default.dead_letters)),
             ("skipped", count(default.skipped)),
             ("restarts", count(default.restarts)),
+            ("retrying", count(default.retrying)),
             ("pending-events", count(default.pending_events)),
             ("oldest-unpublished", age(default.oldest_unpublished)),
             ("stalled", age(default.stalled)),

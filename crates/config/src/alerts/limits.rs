@@ -35,6 +35,7 @@ pub struct AlertOverrides {
     pub dead_letters: Option<AlertLimit<u64>>,
     pub skipped: Option<AlertLimit<u64>>,
     pub restarts: Option<AlertLimit<u64>>,
+    pub retrying: Option<AlertLimit<u64>>,
     pub pending_events: Option<AlertLimit<u64>>,
     pub oldest_unpublished: Option<AlertLimit<Duration>>,
     pub stalled: Option<AlertLimit<Duration>>,

@@ -62,6 +62,7 @@ fn read_alert_file(reader: &mut ConfigReader<'_>, root: &DocumentNode) -> ReadRe
     let dead_letters = count("dead_letters");
     let skipped = count("skipped");
     let restarts = count("restarts");
+    let retrying = count("retrying");
     let pending_events = count("pending_events");
     let mut age = |name| {
         read_limit(reader, mapping.take(name), |reader, field| {
@@ -82,6 +83,7 @@ fn read_alert_file(reader: &mut ConfigReader<'_>, root: &DocumentNode) -> ReadRe
             dead_letters: dead_letters?,
             skipped: skipped?,
             restarts: restarts?,
+            retrying: retrying?,
             pending_events: pending_events?,
             oldest_unpublished: oldest_unpublished?,
             stalled: stalled?,

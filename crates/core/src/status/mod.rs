@@ -39,7 +39,9 @@ pub use self::stall::SourceEvidence;
 pub use self::stored_counts::{DeadLetterCounts, KeptRows, MarkProgress, OutboxSize};
 pub use self::target_loss::{AcknowledgedWrites, ReplicationRisk, TargetLoss, TargetLossState, TargetLossStore};
 pub use self::totals::Totals;
-pub use self::waiting::{BusyKey, FailedAttempts, GiveUpRefusal, OldestEvent, PlannedGiveUp, WaitingEvent};
+pub use self::waiting::{
+    BusyKey, FailedAttempts, GiveUpRefusal, OldestEvent, PlannedGiveUp, RetriedEvent, WaitingEvent,
+};
 use crate::batch::LogBatch;
 use crate::histogram::Histogram;
 use crate::position::{DisplayPosition, Position};

@@ -6,7 +6,10 @@ use std::sync::MutexGuard;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use super::{BusyKey, DeadLetterCounts, OldestEvent, OutboxSize, PipelineStatus, RequiredAccess, StatusFields, Totals};
+use super::{
+    BusyKey, DeadLetterCounts, OldestEvent, OutboxSize, PipelineStatus, RequiredAccess, RetriedEvent, StatusFields,
+    Totals,
+};
 use crate::histogram::Histogram;
 use crate::position::{DisplayPosition, Position};
 use crate::report::{Diagnosis, diagnosis};
@@ -15,6 +18,8 @@ use crate::status::source_view::RetainedLog;
 use crate::status::stall::{Circumstances, Stall, judge_progress};
 use crate::status::state;
 use crate::status::state::{NotReady, PartProblems, PipelinePart, RestartWait, SinkRetry, State};
+
+const MAX_RETRIED_EVENTS: usize = 5;
 
 /// A consistent copy of a pipeline's whole status.
 #[derive(Debug, Clone)]
@@ -99,6 +104,7 @@ pub struct SinkSnapshot {
     /// Set while the target refuses every event in the same way.
     pub refuses_all: Option<Diagnosis>,
     pub busy_key: Option<BusyKey>,
+    pub retried_events: Vec<RetriedEvent>,
     pub warning: Option<Diagnosis>,
     /// Summary of the deliveries that the sink is retrying.
     pub retry: Option<SinkRetry>,
@@ -164,6 +170,13 @@ impl PipelineStatus {
             has_failed: inner.needs_reload(),
             refuses_all: inner.refusals.warning(),
             busy_key: inner.busy_key.clone(),
+            retried_events: Vec::from_iter(
+                inner
+                    .retried_events
+                    .iter()
+                    .take(MAX_RETRIED_EVENTS)
+                    .map(|failed| (&**failed).into()),
+            ),
             warning: inner.sink_warning.clone(),
             retry: retry.map(|(retry, _)| *retry),
             published: totals.published,

@@ -50,6 +50,26 @@ pub struct OldestEvent {
     pub last_error: Option<Diagnosis>,
 }
 
+/// One of the oldest events that a sink is retrying, as `/status` shows it.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RetriedEvent {
+    pub id: Option<String>,
+    pub key: Option<String>,
+    pub attempts: u32,
+    pub last_error: Diagnosis,
+}
+
+impl From<&FailedAttempts> for RetriedEvent {
+    fn from(failed: &FailedAttempts) -> Self {
+        Self {
+            id: failed.event_id.clone(),
+            key: failed.key.clone(),
+            attempts: failed.count,
+            last_error: failed.last_error.clone(),
+        }
+    }
+}
+
 /// An ordering key whose events come faster than the sink can send them one after the other.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BusyKey {

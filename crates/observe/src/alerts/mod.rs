@@ -20,6 +20,8 @@ pub struct AlertThresholds {
     /// Limit on the events that an error policy skipped.
     pub skipped: AlertLimit<u64>,
     pub restarts: AlertLimit<u64>,
+    /// Limit on the ordering keys that wait for a retry.
+    pub retrying: AlertLimit<u64>,
     /// Limit on the events that were read and are still waiting.
     pub pending_events: AlertLimit<u64>,
     pub oldest_unpublished: AlertLimit<Duration>,
@@ -35,6 +37,7 @@ impl Default for AlertThresholds {
             dead_letters: AlertLimit::At(1),
             skipped: AlertLimit::At(1),
             restarts: AlertLimit::At(50),
+            retrying: AlertLimit::At(50),
             pending_events: AlertLimit::At(200),
             oldest_unpublished: AlertLimit::At(Duration::from_secs(15 * 60)),
             stalled: AlertLimit::At(Duration::from_secs(10 * 60)),
@@ -49,6 +52,7 @@ impl AlertThresholds {
             dead_letters: overrides.dead_letters.unwrap_or(self.dead_letters),
             skipped: overrides.skipped.unwrap_or(self.skipped),
             restarts: overrides.restarts.unwrap_or(self.restarts),
+            retrying: overrides.retrying.unwrap_or(self.retrying),
             pending_events: overrides.pending_events.unwrap_or(self.pending_events),
             oldest_unpublished: overrides.oldest_unpublished.unwrap_or(self.oldest_unpublished),
             stalled: overrides.stalled.unwrap_or(self.stalled),
@@ -91,6 +95,7 @@ pub enum AlertKind {
     /// An error policy has skipped events.
     Skipped,
     Restarts,
+    Retrying,
     PendingEvents,
     OldestUnpublished,
     Stalled,
@@ -98,7 +103,7 @@ pub enum AlertKind {
 }
 
 impl AlertKind {
-    pub const ALL: [Self; 20] = [
+    pub const ALL: [Self; 21] = [
         Self::Unreachable,
         Self::Failed,
         Self::Down,
@@ -115,6 +120,7 @@ impl AlertKind {
         Self::DeadLetters,
         Self::Skipped,
         Self::Restarts,
+        Self::Retrying,
         Self::PendingEvents,
         Self::OldestUnpublished,
         Self::Stalled,
@@ -139,6 +145,7 @@ impl AlertKind {
             Self::DeadLetters => "dead_letters",
             Self::Skipped => "skipped",
             Self::Restarts => "restarts",
+            Self::Retrying => "retrying",
             Self::PendingEvents => "pending_events",
             Self::OldestUnpublished => "oldest_unpublished",
             Self::Stalled => "stalled",
@@ -292,6 +299,14 @@ fn raise_limit_alerts(p: &PipelineReport, t: &AlertThresholds, mut alert: impl F
         let text = counted(p.restarts, "restarts since the process started", limit);
         let last = p.last_error.as_ref().map(|error| diagnosis!("; last error: {error}"));
         alert(AlertKind::Restarts, diagnosis!("{text}{}", last.unwrap_or_default()));
+    }
+    let retrying = p.sinks.iter().filter_map(|sink| Some(sink.retry.as_ref()?.keys)).sum();
+    if let Some(limit) = t.retrying.limit_if_reached(retrying) {
+        let text = counted(retrying, "events are being retried", limit);
+        alert(
+            AlertKind::Retrying,
+            text.with_remedy("see `tailpost status` for the oldest of them, and their errors"),
+        );
     }
     let waiting = p.count_waiting_events();
     if let Some(limit) = t.pending_events.limit_if_reached(waiting) {

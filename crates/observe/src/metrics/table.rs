@@ -152,6 +152,20 @@ pub(crate) const METRICS: &[Metric] = &[
         reading: MetricReading::Gauge(|s| s.pending_bytes.map(|bytes| bytes as f64)),
     },
     Metric {
+        name: "retrying_events",
+        unit: "events",
+        labels: &[],
+        help: "Events that an HTTP or queue sink is retrying. Each blocks its ordering key",
+        reading: MetricReading::Gauge(|s| {
+            Some(
+                s.sinks
+                    .iter()
+                    .filter_map(|sink| Some(sink.retry?.keys as f64))
+                    .fold(0.0, |sum, keys| sum + keys),
+            )
+        }),
+    },
+    Metric {
         name: "pending_events",
         unit: "events",
         labels: &[],

@@ -121,6 +121,7 @@ fn remaining_status_lines(view: &PipelineView<'_>) -> Vec<StatusLine> {
     let mut lines = status_detail_lines(&pipeline);
     lines.retain(|line| match line.fact {
         fact if SHOWN_ABOVE.contains(&fact) => false,
+        Fact::Retrying => false,
         Fact::Restarts => pipeline.restarts > 0,
         Fact::LeftOut => is_new(pipeline.left_out.clone()),
         Fact::UnmarkedRows => is_new(pipeline.describe_unmarked_rows()),

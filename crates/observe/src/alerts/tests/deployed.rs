@@ -174,6 +174,7 @@ fn each_cli_alert_has_a_prometheus_rule_with_the_same_threshold() {
     assert_eq!(limit_of(AlertKind::DeadLetters), count(default.dead_letters));
     assert_eq!(limit_of(AlertKind::Skipped), count(default.skipped));
     assert_eq!(limit_of(AlertKind::Restarts), count(default.restarts));
+    assert_eq!(limit_of(AlertKind::Retrying), count(default.retrying));
     assert_eq!(limit_of(AlertKind::PendingEvents), count(default.pending_events));
     assert_eq!(
         limit_of(AlertKind::OldestUnpublished),

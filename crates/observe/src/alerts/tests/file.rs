@@ -26,6 +26,7 @@ fn every_key_of_the_alert_file_sets_its_threshold() {
         dead_letters: AlertLimit::At(5),
         skipped: AlertLimit::At(7),
         restarts: AlertLimit::Off,
+        retrying: AlertLimit::At(50),
         pending_events: AlertLimit::At(1000),
         oldest_unpublished: AlertLimit::At(Duration::from_secs(3600)),
         stalled: AlertLimit::At(Duration::from_secs(30)),
