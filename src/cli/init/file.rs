@@ -171,6 +171,13 @@ impl PipelineFileDraft {
             YamlNode::Mapping(type_and_config_mapping("sqlite", store)),
             "keeps the events that cannot be sent; see `tailpost dlq`",
         );
+        if let Some(marks) = &self.switch.marks {
+            spec.set(
+                "marks",
+                YamlNode::Mapping(marks.clone()),
+                "stop your poller first: it would skip the marked rows",
+            );
+        }
         let mut document = single_key_mapping("apiVersion", YamlNode::text("tailpost/v1"));
         document.set("kind", YamlNode::text("Pipeline"), "");
         document.set(

@@ -93,6 +93,11 @@ pub(super) struct InitArguments {
     /// The default is the rows that wait for a poller. For MongoDB, a filter as JSON.
     #[arg(long, value_name = "CONDITION")]
     backfill: Option<String>,
+    /// Mark each delivered row as your poller does, so that its alerts and its purge job keep working.
+    ///
+    /// Run that file only after the poller has stopped, or tailpost takes rows away from it.
+    #[arg(long, conflicts_with = "new_outbox")]
+    marks: bool,
     /// The pipeline's name, which also gives the names of its slot and publication.
     ///
     /// The default differs for each table and `--to`, but not for each `--topic`.
@@ -198,15 +203,20 @@ async fn generate_pipeline_file_and_sql(arguments: &InitArguments) -> Result<Exi
         dialogue.add_remarks(draft.learn_from(&evidence.sample, table, &arguments.columns));
     }
     if let OutboxPlan::Table(table) = &outbox {
-        let given = arguments.backfill.as_deref();
         plan_switch(
             &mut draft,
             &mut *database,
             (table, evidence.as_ref()),
-            given,
+            arguments,
             &mut dialogue,
         )
         .await?;
+    }
+    if arguments.marks && draft.switch.marks.is_none() {
+        dialogue.add_warning(
+            "The file has no `marks`: they need your own SQL table with a primary key, and a column that shows a sent row. \
+             docs/operate/marks.md says how to write them.",
+        );
     }
     let (text, pipeline) = draft.render_and_validate()?;
     if let OutboxPlan::Table(table) = &outbox {
@@ -285,7 +295,7 @@ async fn plan_switch(
     draft: &mut PipelineFileDraft,
     database: &mut dyn DatabaseDiscovery,
     (table, evidence): (&FoundTable, Option<&TopicEvidence>),
-    given: Option<&str>,
+    arguments: &InitArguments,
     dialogue: &mut UserDialogue,
 ) -> Result<(), InitError> {
     table
@@ -301,7 +311,9 @@ async fn plan_switch(
         table,
         unsent: &unsent,
         evidence,
+        wants_marks: arguments.marks && !table.has_documents,
     };
+    let given = arguments.backfill.as_deref();
     draft.switch = PollerSwitch::plan(database, &draft.source, outbox, given, dialogue).await?;
     Ok(())
 }

@@ -1,7 +1,8 @@
 //! Plans the switch from the application's own poller: which present rows the first start sends, and the steps for that.
 
 use tailpost_config::BackfillConfig;
-use tailpost_learn::remarks::quoted_list;
+use tailpost_convert::yaml::YamlMapping;
+use tailpost_learn::remarks::{Remarks, quoted_list};
 use tailpost_learn::waiting::{
     ConditionSearch, ConditionSyntax, SentMarks, describe_counts, describe_rows, find_creation_time,
 };
@@ -22,12 +23,15 @@ pub(super) struct PolledOutbox<'a> {
     /// The columns that no part of a record comes from.
     pub(super) unsent: &'a [&'a FoundColumn],
     pub(super) evidence: Option<&'a TopicEvidence>,
+    pub(super) wants_marks: bool,
 }
 
 #[derive(Default)]
 pub(super) struct PollerSwitch {
     /// The condition for the present rows that are sent.
     pub(super) backfill: Option<String>,
+    /// The section `marks`.
+    pub(super) marks: Option<YamlMapping>,
     /// Whether the user has said that no present row is to be sent.
     pub(super) skips_present_rows: bool,
     /// Whether the table or the topic shows that a poller works on the outbox.
@@ -55,6 +59,7 @@ impl PollerSwitch {
             table,
             unsent,
             evidence,
+            wants_marks,
         }: PolledOutbox<'_>,
         given: Option<&str>,
         dialogue: &mut UserDialogue,
@@ -78,7 +83,11 @@ impl PollerSwitch {
             ..Self::as_given(given)
         };
         if switch.has_poller {
-            note_work_of_poller(&marks.column_names(), table, dialogue);
+            note_work_of_poller(
+                &if wants_marks { Vec::new() } else { marks.column_names() },
+                table,
+                dialogue,
+            );
         }
         let search = ConditionSearch {
             marks: &marks,
@@ -103,25 +112,36 @@ impl PollerSwitch {
                     dialogue.add_note(format!("The file has your --backfill, although {warning}."));
                 }
             }
-            return Ok(switch);
-        }
-        if switch.has_poller && !allows_backfill {
+        } else if switch.has_poller && !allows_backfill {
             dialogue.add_warning(format!(
                 "The rows that wait for your poller are not sent, because {BACKFILL_NEEDS}. So the poller must send them. Confirm \
                  that with --backfill none."
             ));
-            return Ok(switch);
-        }
-        match search.choose_condition().await {
-            Some(waiting) => {
-                let selected = database
-                    .count_row_groups(table, status, None, &waiting.condition)
-                    .await?;
-                dialogue.add_remarks(search.describe_choice(&waiting, &selected));
-                switch.backfill = Some(waiting.condition);
+        } else {
+            match search.choose_condition().await {
+                Some(waiting) => {
+                    let selected = database
+                        .count_row_groups(table, status, None, &waiting.condition)
+                        .await?;
+                    dialogue.add_remarks(search.describe_choice(&waiting, &selected));
+                    switch.backfill = Some(waiting.condition);
+                }
+                None if table.has_samples() || switch.has_poller => {
+                    warn_of_unknown_waiting_rows(&marks, table, dialogue)
+                }
+                None => dialogue.add_note("Rows from before the first start are not sent. --backfill sends them."),
             }
-            None if table.has_samples() || switch.has_poller => warn_of_unknown_waiting_rows(&marks, table, dialogue),
-            None => dialogue.add_note("Rows from before the first start are not sent. --backfill sends them."),
+        }
+        if wants_marks && table.allows_backfill {
+            let by_names = marks
+                .propose_waiting_rows(&groups, syntax)
+                .map(|waiting| waiting.condition);
+            let condition = [switch.backfill.clone(), by_names]
+                .map(Option::unwrap_or_default)
+                .join(" ");
+            let mut remarks = Remarks::default();
+            switch.marks = search.learn_row_marks(&condition, &mut remarks);
+            dialogue.add_remarks(remarks);
         }
         Ok(switch)
     }
@@ -184,9 +204,10 @@ fn warn_of_unknown_waiting_rows(marks: &SentMarks<'_>, table: &FoundTable, dialo
 fn note_work_of_poller(marks: &[&str], table: &FoundTable, dialogue: &mut UserDialogue) {
     if !marks.is_empty() {
         dialogue.add_note(format!(
-            "Unlike your poller, tailpost never sets {}. An alert on waiting rows will fire, and a job that purges sent rows \
-             will find none.",
-            quoted_list(marks)
+            "Unlike your poller, this pipeline never sets {}. An alert on waiting rows will fire, and a job that purges sent \
+             rows will find none.{}",
+            quoted_list(marks),
+            if table.has_documents { "" } else { " With --marks it does, so add that flag unless this is a trial beside your poller." }
         ));
     }
     let deletes = if table.has_documents {

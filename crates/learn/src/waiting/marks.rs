@@ -32,13 +32,18 @@ const OLDEST_IN_QUEUE: SignedDuration = SignedDuration::from_hours(24);
 /// The beginnings of the values that some languages store for a time that is not set.
 const ZERO_TIMES: [&str; 4] = ["0000-", "0001-01-01", "1970-01-01", "-infinity"];
 
+/// Stands for any time, as the value of a mark.
+pub(super) const A_TIME: &str = "a time";
+
 /// The columns in which a poller may mark a row as sent.
 pub struct SentMarks<'t> {
     table: &'t FoundTable,
-    /// The columns that no part of a record comes from, without those of claims and other updates.
+    /// The columns that no part of a record comes from.
+    pub(super) unsent: Vec<&'t FoundColumn>,
+    /// The same, without those of claims and other updates.
     pub(super) candidates: Vec<&'t FoundColumn>,
     pub status: Option<&'t FoundColumn>,
-    flag: Option<&'t FoundColumn>,
+    pub(super) flag: Option<&'t FoundColumn>,
     pub time: Option<&'t FoundColumn>,
     has_claims: bool,
 }
@@ -69,6 +74,7 @@ impl<'t> SentMarks<'t> {
             .chain(SENDING_TIMES.split(' '));
         Self {
             table,
+            unsent: unsent.to_vec(),
             candidates: Vec::from_iter(columns().filter(|column| {
                 !column.is_unique
                     && !name_contains_any_part(&column.name, CLAIMS)
@@ -219,14 +225,14 @@ pub fn find_creation_time(table: &FoundTable) -> Option<&FoundColumn> {
 }
 
 /// The value that the older half of the sent rows has, and whether a newer row lacks it. All times count as one value.
-fn find_mark_of_sent_rows(column: &FoundColumn, sample: &PollerSample) -> Option<(String, bool)> {
+pub(super) fn find_mark_of_sent_rows(column: &FoundColumn, sample: &PollerSample) -> Option<(String, bool)> {
     let mark_in = |at: usize| {
         let text = sample.text_in(at, &column.name)?;
         match column.stored_as {
             StoredType::Boolean | StoredType::Integer | StoredType::ShortText | StoredType::LongText => {
                 Some(text).filter(|text| is_plain(text))
             }
-            _ => (is_optional_time(column) && !is_zero_time(text)).then_some("a time"),
+            _ => (is_optional_time(column) && !is_zero_time(text)).then_some(A_TIME),
         }
     };
     let older = sample.older_half_of_pairs();

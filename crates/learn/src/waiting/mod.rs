@@ -2,6 +2,7 @@
 
 mod condition;
 mod marks;
+mod row_marks;
 mod status;
 mod verdict;
 

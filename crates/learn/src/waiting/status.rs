@@ -9,6 +9,10 @@ use super::marks::{SENT, WaitingRows};
 use crate::field::name_contains_any_part;
 use crate::remarks::quoted_list;
 
+fn means_sent(status: &str) -> bool {
+    SENT.split(' ').any(|word| status.eq_ignore_ascii_case(word))
+}
+
 /// Whether the status says that the poller will never send the row.
 pub(super) fn means_given_up(status: &str) -> bool {
     name_contains_any_part(
@@ -59,16 +63,19 @@ impl StatusValues<'_> {
         self.in_rows().chain(labels).collect()
     }
 
+    /// The known word for a sent row that most rows have.
+    pub(super) fn sent_word(&self) -> Option<&str> {
+        self.in_rows().chain(self.all()).find(|value| means_sent(value))
+    }
+
     /// `None` unless a value is a known word for a sent row. `by_time` is the condition that the time column gives.
     pub(super) fn by_words(&self, by_time: Option<&WaitingRows>) -> Option<WaitingRows> {
         let values = self.all();
-        let is_sent = |value: &&str| SENT.split(' ').any(|word| value.eq_ignore_ascii_case(word));
-        values.iter().copied().find(is_sent)?;
-        let is_finished = |value: &&str| is_sent(value) || means_given_up(value);
+        self.sent_word()?;
+        let is_finished = |value: &&str| means_sent(value) || means_given_up(value);
         let finished = Vec::from_iter(values.into_iter().filter(is_finished));
         let mut condition = self.syntax.none_of(self.column, &finished);
-        let lacks_time =
-            |group: &RowGroup| !group.has_time && group.status.as_deref().is_some_and(|value| is_sent(&value));
+        let lacks_time = |group: &RowGroup| !group.has_time && group.status.as_deref().is_some_and(means_sent);
         // A poller that never sets the time contradicts nothing.
         let is_contradicted = self.groups.iter().any(lacks_time) && self.groups.iter().any(|group| group.has_time);
         let warning = match (by_time.filter(|_| is_contradicted), &finished[..]) {
@@ -85,8 +92,8 @@ impl StatusValues<'_> {
         Some(WaitingRows { condition, warning })
     }
 
-    /// Takes the most frequent value that new rows do not have. `None` if the rows show no such value.
-    pub(super) fn by_rows(&self) -> Option<WaitingRows> {
+    /// The most frequent value that new rows do not have, and whether the rows' times confirm it.
+    pub(super) fn find_sent_value_by_rows(&self) -> Option<(&str, bool)> {
         let statuses_of = |has_time: bool| {
             let groups = self.groups.iter().filter(move |group| group.has_time == has_time);
             groups
@@ -112,7 +119,12 @@ impl StatusValues<'_> {
         if is_unfinished(sent) || means_given_up(sent) {
             return None;
         }
-        let is_certain = timed.is_some() && statuses_of(true).count() == 1;
+        Some((sent, timed.is_some() && statuses_of(true).count() == 1))
+    }
+
+    /// `None` if the rows show no value that new rows do not have.
+    pub(super) fn by_rows(&self) -> Option<WaitingRows> {
+        let (sent, is_certain) = self.find_sent_value_by_rows()?;
         Some(WaitingRows {
             condition: self.syntax.none_of(self.column, &[sent]),
             warning: (!is_certain)

@@ -275,11 +275,11 @@ impl DatabaseDiscovery for MysqlDiscovery {
 
     async fn plan_setup(
         &mut self,
-        _source: &SourceConfig,
+        source: &SourceConfig,
         outbox: &OutboxPlan,
         _has_backfill: bool,
     ) -> Result<ServerSetup, SourceError> {
-        Ok(self.list_missing_setup(outbox).await?)
+        Ok(self.list_missing_setup(source, outbox).await?)
     }
 
     async fn close(self: Box<Self>) {

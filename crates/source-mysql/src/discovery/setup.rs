@@ -2,7 +2,7 @@
 
 use tailpost_clients::hosting::DatabaseHosting;
 use tailpost_clients::mysql::MysqlClientError;
-use tailpost_config::MysqlHost;
+use tailpost_config::{MysqlHost, SourceConfig};
 use tailpost_core::report::shell::quote_for_shell;
 use tailpost_core::report::{Failure, diagnosis};
 use tailpost_source::SourceError;
@@ -72,11 +72,18 @@ impl MysqlDiscovery {
         Ok(())
     }
 
-    pub(super) async fn list_missing_setup(&mut self, outbox: &OutboxPlan) -> Result<ServerSetup, SourceError> {
+    pub(super) async fn list_missing_setup(
+        &mut self,
+        source: &SourceConfig,
+        outbox: &OutboxPlan,
+    ) -> Result<ServerSetup, SourceError> {
         let mut setup = self.plan_binlog_settings_and_grants().await?;
         match outbox {
             OutboxPlan::New(new) => self.plan_outbox_table_creation(new, &mut setup).await?,
-            OutboxPlan::Table(table) => self.plan_existing_table(table, &mut setup).await?,
+            OutboxPlan::Table(table) => {
+                self.plan_existing_table(table, &mut setup).await?;
+                self.plan_update_grant(table, source, &mut setup).await?;
+            }
         }
         Ok(setup)
     }
@@ -99,6 +106,28 @@ impl MysqlDiscovery {
             }
         }
         setup.add_to_script(&self.grant_statement("SELECT", &name));
+        Ok(())
+    }
+
+    async fn plan_update_grant(
+        &mut self,
+        table: &FoundTable,
+        source: &SourceConfig,
+        setup: &mut ServerSetup,
+    ) -> Result<(), MysqlError> {
+        let columns = Vec::from_iter(source.outbox_fields().marked_columns().into_iter().map(quote_name));
+        if columns.is_empty() {
+            return Ok(());
+        }
+        let name = format!("{}.{}", quote_name(&table.schema), quote_name(&table.name));
+        let values = Vec::from_iter(columns.iter().map(|column| format!("{column} = {column}"))).join(", ");
+        let may_update = self
+            .may_run_statement(&format!("EXPLAIN UPDATE {name} SET {values} WHERE FALSE"))
+            .await?;
+        setup.add(
+            self.grant_statement(&format!("UPDATE ({})", columns.join(", ")), &name),
+            !may_update,
+        );
         Ok(())
     }
 

@@ -90,6 +90,7 @@ impl PostgresDiscovery {
         match outbox {
             OutboxPlan::Table(table) => {
                 plan_read_grants(table, &role, &access, &mut setup);
+                self.plan_update_grant(table, &role, config, &mut setup).await?;
                 setup.grants_reading = !access.may_read || has_backfill && access.hides_rows;
             }
             OutboxPlan::New(new) => self.plan_emit_function(new, &database_owner, &mut setup).await?,
@@ -198,6 +199,30 @@ END",
             hides_rows: column_value(row, 2, ACTION)?,
             bypasses_row_security: column_value(row, 3, ACTION)?,
         })
+    }
+
+    async fn plan_update_grant(
+        &self,
+        table: &FoundTable,
+        role: &str,
+        config: &config::PostgresSourceConfig,
+        setup: &mut ServerSetup,
+    ) -> Result<(), PostgresError> {
+        const MAY_UPDATE: &str = "SELECT bool_and(has_column_privilege(c.oid, name, 'UPDATE')) IS TRUE FROM unnest($3::text[]) name, \
+            pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace WHERE nspname = $1 AND relname = $2";
+        let columns = Vec::from_iter(config.outbox_fields.marked_columns());
+        if columns.is_empty() {
+            return Ok(());
+        }
+        let rows = self
+            .control
+            .query_rows(ACTION, MAY_UPDATE, &[&table.schema, &table.name, &columns])
+            .await?;
+        let columns = Vec::from_iter(columns.into_iter().map(quote_identifier)).join(", ");
+        let [schema, name, role] = [&*table.schema, &table.name, role].map(quote_identifier);
+        let grant = format!("GRANT UPDATE ({columns}){BREAK}ON {schema}.{name}{BREAK}TO {role}");
+        setup.add(wrap_long_lines(&grant), !first_cell::<bool>(&rows, ACTION)?);
+        Ok(())
     }
 
     async fn plan_emit_function(

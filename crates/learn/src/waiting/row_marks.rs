@@ -1,0 +1,142 @@
+//! Learns the section `marks`: the values that a poller leaves in a row that it has sent, or has given up.
+
+use tailpost_convert::yaml::{YamlMapping, YamlNode};
+use tailpost_core::time::time_format::TimeUnit;
+use tailpost_source::discovery::{FoundColumn, StoredType};
+
+use super::ConditionSearch;
+use super::marks::{A_TIME, find_mark_of_sent_rows};
+use super::status::{StatusValues, means_failed, means_waiting};
+use crate::field::name_contains_any_part;
+use crate::placeholder::format_placeholder;
+use crate::remarks::Remarks;
+
+/// The words for a row that a poller has given up after failures. A cancelled or expired row is none.
+const DEAD: &str = "dead dlq poison parked quarantine exhausted permanent abandon givenup gaveup";
+const ERROR_COLUMNS: &str = "error exception failurereason failreason failuremessage";
+
+impl<Select> ConditionSearch<'_, Select> {
+    /// `condition` selects the waiting rows. `None` if nothing shows how a sent row is marked.
+    pub fn learn_row_marks(&self, condition: &str, remarks: &mut Remarks) -> Option<YamlMapping> {
+        let (mut published, mut dead_letter) = (YamlMapping::default(), YamlMapping::default());
+        let mut has_status = false;
+        for column in self.marks.candidates.iter().copied() {
+            let Some(value) = self.find_sent_value(column, condition, remarks) else {
+                continue;
+            };
+            has_status |= self.marks.status.is_some_and(|status| status.name == column.name);
+            published.set(&column.name, value, "");
+        }
+        if published.is_empty() {
+            return None;
+        }
+        if let Some(column) = self.marks.status.filter(|_| has_status) {
+            let statuses = self.statuses_of(column);
+            let all = statuses.all();
+            let dead = all.iter().find(|status| name_contains_any_part(status, DEAD));
+            match dead.or_else(|| all.iter().find(|status| means_failed(status))) {
+                Some(status) => dead_letter.set(&column.name, YamlNode::text(*status), ""),
+                None => remarks.notes.push(format!(
+                    "No row shows a `{}` for a failed event, so a dead letter's row keeps its status. Add one to \
+                     `marks.dead_letter` if your poller has one.",
+                    column.name
+                )),
+            }
+        }
+        if let Some(column) = self.marks.unsent.iter().find(|column| is_for_errors(column)) {
+            dead_letter.set(&column.name, YamlNode::text(format_placeholder("error")), "");
+            let empty = if column.is_nullable {
+                YamlNode::Plain("null".to_owned())
+            } else {
+                YamlNode::text("")
+            };
+            published.set(&column.name, empty, "");
+        }
+        let mut marks = YamlMapping::default();
+        marks.set("published", YamlNode::Mapping(published), "");
+        if !dead_letter.is_empty() {
+            marks.set("dead_letter", YamlNode::Mapping(dead_letter), "");
+        }
+        Some(marks)
+    }
+
+    fn statuses_of<'a>(&'a self, column: &'a FoundColumn) -> StatusValues<'a> {
+        StatusValues {
+            column,
+            groups: self.groups,
+            syntax: self.syntax,
+        }
+    }
+
+    /// The rows that have a record come first. Without them, the column's name and its values must tell.
+    fn find_sent_value(&self, column: &FoundColumn, condition: &str, remarks: &mut Remarks) -> Option<YamlNode> {
+        let is = |other: Option<&FoundColumn>| other.is_some_and(|other| other.name == column.name);
+        let is_tested = condition
+            .split(|letter: char| !letter.is_alphanumeric() && letter != '_')
+            .any(|word| word == column.name);
+        let of_sent_rows = self.sample.and_then(|sample| find_mark_of_sent_rows(column, sample));
+        let of_sent_rows = of_sent_rows.map(|(mark, _)| mark).filter(|mark| !means_waiting(mark));
+        let mark = if is(self.marks.time) {
+            // A poller may have that column and never set it.
+            let is_used = is_tested || self.groups.len() < 2 || self.groups.iter().any(|group| group.has_time);
+            is_used.then(|| A_TIME.to_owned())?
+        } else if is(self.marks.flag) {
+            of_sent_rows.unwrap_or_else(|| "1".to_owned())
+        } else if is(self.marks.status) {
+            // Beside a flag or a time, a status may be that of the order or the payment.
+            let statuses = self.statuses_of(column);
+            let guessed = statuses
+                .sent_word()
+                .or_else(|| Some(statuses.find_sent_value_by_rows()?.0));
+            let mark = of_sent_rows.or(guessed.map(str::to_owned)).filter(|_| is_tested);
+            let mark = mark.or(statuses.sent_word().map(str::to_owned));
+            if mark.is_none() {
+                remarks.warnings.push(format!(
+                    "No row shows the `{}` of a sent row, so `marks` leaves that column out. Add it if your poller sets it.",
+                    column.name
+                ));
+            }
+            mark?
+        } else {
+            of_sent_rows.filter(|_| is_tested)?
+        };
+        match (column.stored_as, mark.as_str()) {
+            (StoredType::Instant | StoredType::LocalTime, _) => Some(YamlNode::text(format_placeholder("now"))),
+            (_, A_TIME) => {
+                let count = count_since_1970(column);
+                if count.is_none() {
+                    remarks.warnings.push(format!(
+                        "`marks` leaves `{}` out, because no row shows a Unix time there.",
+                        column.name
+                    ));
+                }
+                count
+            }
+            (StoredType::Boolean, _) => Some(YamlNode::flag(mark != "f")),
+            (StoredType::Integer, _) => Some(YamlNode::Plain(mark)),
+            _ => Some(YamlNode::Text(mark)),
+        }
+    }
+}
+
+fn is_for_errors(column: &FoundColumn) -> bool {
+    matches!(column.stored_as, StoredType::ShortText | StoredType::LongText)
+        && column.labels.is_empty()
+        && name_contains_any_part(&column.name, ERROR_COLUMNS)
+        && !name_contains_any_part(&column.name, "code type class")
+}
+
+/// The placeholder for the present time, in the unit of the column's values.
+fn count_since_1970(column: &FoundColumn) -> Option<YamlNode> {
+    let samples = column
+        .non_null_samples()
+        .filter(|_| column.stored_as == StoredType::Integer);
+    let count: i64 = samples
+        .filter_map(|text| str::from_utf8(text).ok()?.parse().ok())
+        .max()?;
+    let (unit, _) = TimeUnit::GUESSED
+        .into_iter()
+        .find(|(_, counts)| counts.contains(&count))?;
+    let (name, _) = TimeUnit::NAMED.into_iter().find(|(_, named)| *named == unit)?;
+    Some(YamlNode::text(format_placeholder(&format!("now:{name}"))))
+}
