@@ -1,6 +1,7 @@
 //! Measures how long an application's transactions take while the cleanup deletes old rows at its default rate. The
-//! baseline is the same pipeline without a cleanup. [`pace`] measures its speed.
+//! baseline is the same pipeline without a cleanup. [`pace`] measures its speed, and [`marks`] the marking of rows.
 
+mod marks;
 mod pace;
 
 use std::thread;
@@ -27,6 +28,7 @@ const COUNT_ALL: &str = "SELECT count(*) FROM kept";
 const COUNT_OLD: &str = "SELECT count(*) FROM kept WHERE created_at < '2021-01-01'";
 const LONG_AGO: &str = "'2020-01-01'";
 const PAYLOAD: &str = "repeat('7', 200)";
+const NOW: &str = "current_timestamp(6)";
 
 /// A database with the outbox table `kept`.
 trait KeptRows {
@@ -34,6 +36,8 @@ trait KeptRows {
     fn rows(&mut self, statement: &str) -> Result<u64, BenchError>;
     /// A table expression with 100 rows.
     fn hundred(&self) -> &'static str;
+    /// An expression for a whole number.
+    fn milliseconds_between(&self, from: &str, to: &str) -> String;
     /// Says whether the next rows reach the pipeline.
     fn set_logged(&mut self, is_logged: bool) -> Result<(), BenchError>;
 
@@ -62,6 +66,10 @@ impl KeptRows for postgres::Backlog<'_> {
 
     fn hundred(&self) -> &'static str {
         "generate_series(1, 100)"
+    }
+
+    fn milliseconds_between(&self, from: &str, to: &str) -> String {
+        format!("(extract(epoch FROM {to} - {from}) * 1000)::int8")
     }
 
     fn rereads_log(&mut self) -> Result<bool, BenchError> {
@@ -93,48 +101,65 @@ impl KeptRows for mysql::Backlog<'_> {
         "hundred"
     }
 
+    fn milliseconds_between(&self, from: &str, to: &str) -> String {
+        format!("timestampdiff(MICROSECOND, {from}, {to}) DIV 1000")
+    }
+
     fn set_logged(&mut self, is_logged: bool) -> Result<(), BenchError> {
         self.execute(&format!("SET sql_log_bin = {}", u8::from(is_logged)))
     }
 }
 
+/// A kind of row of the benchmark: the start of its name, the further columns of its table, and its measurement.
+type Measurement = (
+    &'static str,
+    &'static str,
+    fn(&Bench, &mut Results, &mut dyn KeptRows, &Pipeline, (&str, &str)) -> Result<(), BenchError>,
+);
+
+const MEASUREMENTS: [Measurement; 2] = [
+    ("cleanup", "", measure_cleanup),
+    (
+        "marks",
+        ", status varchar(9) DEFAULT 'NEW', sent_at <time> NULL",
+        marks::measure,
+    ),
+];
+
 pub fn measure(bench: &Bench, results: &mut Results, server: &Postgres, mysqls: &[Mysql]) -> Result<(), BenchError> {
-    if bench.settings.wants("cleanup-postgres") {
-        let name = bench.unique_name();
-        let mut database = server.backlog(&name)?;
-        database.execute(&format!(
-            "CREATE TABLE kept (id bigserial PRIMARY KEY, payload text, created_at timestamptz DEFAULT now()); \
-             GRANT SELECT, DELETE ON kept TO PUBLIC; ALTER PUBLICATION {PUBLICATION} ADD TABLE kept"
-        ))?;
-        let mut pipeline = backlogs_postgres::pipeline(&name, &database.dsn(Way::Tcp), &name, &name);
-        pipeline.source = pipeline.source.replace("prefixes: [outbox]", "tables: [public.kept]");
-        measure_one(
-            bench,
-            results,
-            &mut database,
-            &pipeline,
-            ("cleanup-postgres", "PostgreSQL"),
-        )?;
-    }
-    for server in mysqls {
-        let row = format!("cleanup-{}", server.flavor.name());
+    for (kind, columns, measure_row) in MEASUREMENTS {
+        let row = format!("{kind}-postgres");
         if bench.settings.wants(&row) {
-            let name = bench.unique_name();
+            let (name, columns) = (bench.unique_name(), columns.replace("<time>", "timestamptz"));
             let mut database = server.backlog(&name)?;
-            database.execute(
-                "CREATE TABLE kept (id bigint AUTO_INCREMENT PRIMARY KEY, payload text, \
-                 created_at timestamp(6) DEFAULT now(6)) ENGINE = InnoDB",
-            )?;
-            database.allow_deletes()?;
-            let source = database.source().replace(".outbox]", ".kept]");
-            let pipeline = backlogs_mysql::pipeline(&name, source, &name);
-            measure_one(bench, results, &mut database, &pipeline, (&row, server.flavor.title()))?;
+            database.execute(&format!(
+                "CREATE TABLE kept (id bigserial PRIMARY KEY, payload text, created_at timestamptz DEFAULT now(){columns}); \
+                 GRANT SELECT, UPDATE, DELETE ON kept TO PUBLIC; ALTER PUBLICATION {PUBLICATION} ADD TABLE kept"
+            ))?;
+            let mut pipeline = backlogs_postgres::pipeline(&name, &database.dsn(Way::Tcp), &name, &name);
+            pipeline.source = pipeline.source.replace("prefixes: [outbox]", "tables: [public.kept]");
+            measure_row(bench, results, &mut database, &pipeline, (&row, "PostgreSQL"))?;
+        }
+        for server in mysqls {
+            let row = format!("{kind}-{}", server.flavor.name());
+            if bench.settings.wants(&row) {
+                let (name, columns) = (bench.unique_name(), columns.replace("<time>", "timestamp(6)"));
+                let mut database = server.backlog(&name)?;
+                database.execute(&format!(
+                    "CREATE TABLE kept (id bigint AUTO_INCREMENT PRIMARY KEY, payload text, \
+                     created_at timestamp(6) DEFAULT now(6){columns}) ENGINE = InnoDB"
+                ))?;
+                database.allow_changes()?;
+                let source = database.source().replace(".outbox]", ".kept]");
+                let pipeline = backlogs_mysql::pipeline(&name, source, &name);
+                measure_row(bench, results, &mut database, &pipeline, (&row, server.flavor.title()))?;
+            }
         }
     }
     Ok(())
 }
 
-fn measure_one(
+fn measure_cleanup(
     bench: &Bench,
     results: &mut Results,
     database: &mut dyn KeptRows,

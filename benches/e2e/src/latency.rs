@@ -136,7 +136,7 @@ impl<'a> Contender<'a> {
         round(&self.consumer, &mut self.count, 1, Rate::new(1, 1), self.commit).map(drop)
     }
 
-    fn round(&mut self, length: Duration, rate: Rate, brokers: &BrokerProcesses) -> Result<Quantiles, BenchError> {
+    pub fn round(&mut self, length: Duration, rate: Rate, brokers: &BrokerProcesses) -> Result<Quantiles, BenchError> {
         self.wait_for_one_event()?;
         let (first, ticks, broker_cpu) = (self.count, rate.transactions_in(length), brokers.start_cpu_clock());
         let quantiles = round(&self.consumer, &mut self.count, ticks, rate, self.commit)?;

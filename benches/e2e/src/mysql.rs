@@ -152,13 +152,14 @@ impl Backlog<'_> {
     }
 
     /// Lets the connector's user delete rows in this database.
-    pub fn allow_deletes(&mut self) -> Result<(), BenchError> {
+    pub fn allow_changes(&mut self) -> Result<(), BenchError> {
         let (user, name) = (&self.mysql.connector.user, self.name.clone());
         let hosts = self
             .conn
             .query(format!("SELECT host FROM mysql.user WHERE user = '{user}'"));
         let hosts: Vec<String> = hosts.tried("ask for the connector's hosts")?;
-        (hosts.iter()).try_for_each(|host| self.execute(&format!("GRANT DELETE ON {name}.* TO {user}@'{host}'")))
+        (hosts.iter())
+            .try_for_each(|host| self.execute(&format!("GRANT UPDATE, DELETE ON {name}.* TO {user}@'{host}'")))
     }
 
     /// Appends these events, `batch` rows per statement.

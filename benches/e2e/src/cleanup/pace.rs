@@ -4,7 +4,7 @@ use std::cell::RefCell;
 use std::time::{Duration, Instant};
 use std::{slice, thread};
 
-use super::{KeptRows, LONG_AGO, PAYLOAD};
+use super::{KeptRows, LONG_AGO, NOW, PAYLOAD};
 use crate::bench::Bench;
 use crate::compare::{Row, Way, alternate};
 use crate::error::BenchError;
@@ -18,7 +18,6 @@ const STATEMENTS_PER_SECOND: u32 = 10;
 const WRITING_SECONDS: u32 = 40;
 /// The cleanup keeps up if the table has the rows of at most this many seconds: its `after`, and five more.
 const MAX_SECONDS_LEFT: u64 = 15;
-const NOW: &str = "current_timestamp(6)";
 
 /// PostgreSQL decodes the log before a slot's position again at each start, until the slot has moved past it.
 fn pass_old_log(bench: &Bench, database: &mut dyn KeptRows, pipeline: &Pipeline) -> Result<(), BenchError> {
