@@ -11,6 +11,7 @@ mod page;
 mod poller_records;
 mod poller_switch;
 mod poller_tables;
+mod scheduled_events;
 mod second_runs;
 mod servers;
 mod setup_script;

@@ -455,3 +455,75 @@ fn check_counts_the_events_that_a_start_from_the_position_of_init_repeats(db: Db
     shop.write(4..=20);
     relay.checked(0, &["the first start sends 17 events"]);
 }
+
+#[test]
+fn init_learns_a_value_that_has_the_members_of_the_payload_and_one_more() {
+    let shop = Shop::new(Db::Postgres, ", sent_at timestamptz");
+    shop.write(1..=SENT);
+    shop.send(1..=SENT, |n| Shape {
+        value: format!(
+            r#"{{"kind":"Kind{}","customer":"c-{n}","total":{n}.5,"meta":{{"row":{n}}}}}"#,
+            n % 2
+        ),
+        ..plain(n)
+    });
+    let (_, said) = shop.init(&["--backfill", "none"]);
+    let template = r#"{"kind":${string:kind},${members:payload},"meta":{"row":${json:id}}}"#;
+    assert!(
+        said.contains(template) && said.contains("30 of the poller's 30 newest"),
+        "{said}"
+    );
+}
+
+over_each!(init_learns_the_marks_of_the_poller_and_writes_them_only_with_the_flag: postgres, #[ignore] mysql);
+fn init_learns_the_marks_of_the_poller_and_writes_them_only_with_the_flag(db: Db) {
+    for (columns, sent, failed, marks) in [
+        (
+            ", status varchar(9) DEFAULT 'PENDING', published_at timestamp NULL, attempts int, last_error text",
+            "status = 'PUBLISHED', published_at = now(), attempts = 1",
+            "status = 'DEAD', last_error = 'no'",
+            "{published: {status: PUBLISHED, published_at: '${now}', last_error: null}, \
+             dead_letter: {status: DEAD, last_error: '${error}'}}",
+        ),
+        (
+            ", pending boolean DEFAULT true",
+            "pending = false",
+            "pending = true",
+            "{published: {pending: false}}",
+        ),
+        (
+            ", state int DEFAULT 0, sent_at bigint",
+            "state = 2, sent_at = 1800000000000",
+            "state = 0",
+            "{published: {state: 2, sent_at: '${now:ms}'}}",
+        ),
+    ] {
+        let shop = Shop::new(db, columns);
+        shop.write(1..=SENT + 3);
+        shop.send(1..=SENT, plain);
+        let mut app = shop.user.bed.app();
+        app.run(&format!(
+            "UPDATE outbox SET {sent} WHERE id <= {SENT}; UPDATE outbox SET {failed} WHERE id = {SENT} + 1"
+        ));
+        assert!(!shop.init(&[]).1.contains("marks:"));
+        let (mut relay, said) = shop.init(&["--marks"]);
+        let yaml = |text: &str| serde_yaml::from_str::<serde_json::Value>(text).unwrap();
+        let file = yaml(&std::fs::read_to_string(relay.pipeline_file()).unwrap());
+        // MySQL's boolean is a number.
+        let marks = if db == Db::Postgres {
+            marks.to_owned()
+        } else {
+            marks.edit_if_present("false", "0")
+        };
+        assert_eq!(file["spec"]["marks"], yaml(&marks), "{said}");
+        relay.checked(0, &["are marked as published"]);
+        relay.run_once();
+        let waiting = file["spec"]["source"]["config"]["start"]["backfill"]["where"]
+            .as_str()
+            .unwrap();
+        assert_eq!(
+            app.text(&format!("SELECT concat(count(*), '') FROM outbox WHERE {waiting}")),
+            "0"
+        );
+    }
+}

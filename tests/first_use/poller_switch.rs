@@ -1,4 +1,4 @@
-//! Replaces a running poller under a steady load, by the commands of docs/migrate/poller.md.
+//! Replaces a running poller under a steady load, and goes back to it, by the commands of docs/migrate/poller.md.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -11,6 +11,9 @@ use rdkafka::producer::{BaseProducer, BaseRecord, Producer};
 use super::newcomer::Newcomer;
 use super::page::{assert_shows, snippets};
 use crate::support::beds::app::Door;
+use crate::support::beds::kept_rows;
+use crate::support::kafka::Record;
+use crate::support::relay::Relay;
 use crate::support::{DEADLINE, Db, EditText, eventually, over_each};
 
 const PAGE: &str = include_str!("../../docs/migrate/poller.md");
@@ -64,12 +67,16 @@ fn poll(door: &Door, brokers: &str, topic: &str, stop: &AtomicBool) {
             return;
         }
         app.run(&format!(
-            "UPDATE outbox SET status = 'SENT' WHERE id IN ({})",
+            "UPDATE outbox SET status = 'SENT', sent_at = CURRENT_TIMESTAMP(6) WHERE id IN ({})",
             ids.join(", ")
         ));
         // This is the poller's interval.
         thread::sleep(Duration::from_millis(50));
     }
+}
+
+fn count_duplicates(records: &[Record]) -> usize {
+    records.len() - BTreeSet::from_iter(records.iter().map(|record| &record.value)).len()
 }
 
 over_each!(following_the_poller_guide_loses_no_event_and_keeps_key_value_and_partition:
@@ -78,7 +85,8 @@ fn following_the_poller_guide_loses_no_event_and_keeps_key_value_and_partition(d
     let user = Newcomer::with_tables(
         db,
         "CREATE TABLE outbox (id serial PRIMARY KEY, topic varchar(99) NOT NULL, message_key varchar(9), payload text, \
-         status varchar(9) NOT NULL DEFAULT 'NEW', created_at timestamp(6) NOT NULL DEFAULT CURRENT_TIMESTAMP(6))",
+         status varchar(9) NOT NULL DEFAULT 'NEW', sent_at timestamp(6) NULL, \
+         created_at timestamp(6) NOT NULL DEFAULT CURRENT_TIMESTAMP(6))",
     );
     let (door, topic, brokers) = (&user.bed.door, &user.bed.events(), &user.bed.kafka.brokers);
     user.bed.kafka.create_topic(topic, 6, &[]);
@@ -97,8 +105,8 @@ fn following_the_poller_guide_loses_no_event_and_keeps_key_value_and_partition(d
     ] = snippets(&page);
     let export = init.lines().next().unwrap();
     let run_in_shell = |script: &str| user.run_in_shell(&format!("{export}\n{script}"));
-    let (written, [stop_load, stop_poller]) = (AtomicU64::new(0), [false; 2].map(AtomicBool::new));
-    let mut reader = user.bed.reader(&["events"]);
+    let (written, [stop_load, stop_poller, stop_again]) = (AtomicU64::new(0), [false; 3].map(AtomicBool::new));
+    let (mut reader, mut at_switch) = (user.bed.reader(&["events"]), 0);
     thread::scope(|scope| {
         let load = scope.spawn(|| write_events(door, topic, &written, &stop_load));
         let _stop_load = StopOnDrop(&stop_load);
@@ -123,8 +131,31 @@ fn following_the_poller_guide_loses_no_event_and_keeps_key_value_and_partition(d
             written.load(Ordering::SeqCst) > at_stop + KEYS || load.is_finished()
         });
         assert_shows(&run_in_shell(&run), &sent);
+        at_switch = count_duplicates(reader.all());
+
+        let file = user.read("pipeline.yaml");
+        let name = file.split("  name: ").nth(1).unwrap().lines().next().unwrap();
+        let mut relay = Relay::new(name, &file).env("DSN", &user.dsn);
+        let [from, to] = [user.path("data"), relay.state_dir().display().to_string()];
+        user.run_in_shell(&format!("mkdir -p {to} && cp -r {from}/. {to}"));
+        relay.start_ready();
+        relay.wait_published(10 * KEYS);
+        let verified_now = relay.command(&["verify"], &Vec::from_iter(verify.split(' ').skip(3)));
+        assert!(matches!(verified_now.code, 0 | 4), "{verified_now:?}");
+        assert_shows(&verified_now.stdout, &verified);
+
+        // The way back.
+        relay.stop();
+        let poller = scope.spawn(|| poll(door, brokers, topic, &stop_again));
+        let _stop_again = StopOnDrop(&stop_again);
+        let removed = relay.command(&["remove"], &["--yes", "--force"]);
+        assert_eq!(removed.code, 0, "{removed:?}");
+        stop_load.store(true, Ordering::SeqCst);
+        load.join().unwrap();
+        eventually(DEADLINE, "the poller has sent all rows", || {
+            kept_rows::count(&mut door.open().unwrap(), "outbox WHERE status = 'NEW'") == 0 || poller.is_finished()
+        });
     });
-    assert_shows(&run_in_shell(&format!("{run}\n{verify}")), &verified);
 
     let mut partitions = BTreeMap::new();
     let mut events = BTreeSet::new();
@@ -141,7 +172,14 @@ fn following_the_poller_guide_loses_no_event_and_keeps_key_value_and_partition(d
     let expected =
         (0..written.into_inner()).map(|number| (format!("k{}", number % KEYS), format!("{{\"n\":{number}}}")));
     assert_eq!(events, expected.collect());
-    let repeats = records.len() - events.len();
-    println!("{} events, {repeats} repeats", events.len());
-    assert!(repeats <= 25, "only the poller's last batch may come again: {repeats}");
+    let at_way_back = count_duplicates(records) - at_switch;
+    println!(
+        "{} events, {at_switch} duplicates at the switch, {at_way_back} on the way back",
+        events.len()
+    );
+    assert!(
+        at_switch <= 25,
+        "only the poller's last batch may come again: {at_switch}"
+    );
+    assert_eq!(at_way_back, 0);
 }

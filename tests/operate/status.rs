@@ -244,6 +244,27 @@ fn status_shows_the_attempts_and_retry_time_of_failing_deliveries(db: Db) {
     );
     let page = relay.get("/").expect("the page").body;
     assert!(page.contains("sink hook: tried "), "{page}");
+    let retried = shown["sinks"][0]["retried_events"].as_array().unwrap();
+    assert!(
+        retried.len() == 2 && retried[1]["attempts"].as_u64() > Some(0),
+        "{shown:#}"
+    );
+    let second = format!("id {}, ", retried[1]["id"].as_str().unwrap());
+    assert!(
+        text.stdout
+            .lines()
+            .any(|line| line.contains("retrying") && line.contains(&second)),
+        "{}",
+        text.stdout
+    );
+    for (limit, is_raised) in [("2", true), ("3", false)] {
+        let alerts = tailpost(["alert", "check", "--http", &relay.http(), "--retrying", limit]).stdout;
+        assert_eq!(
+            alerts.contains("retrying: 2 events are being retried"),
+            is_raised,
+            "{alerts}"
+        );
+    }
 
     target.behave(|_, _| Answer::Status(200));
     relay.wait_published(4);

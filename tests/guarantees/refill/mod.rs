@@ -5,9 +5,8 @@ mod outlook;
 mod risks;
 mod unattended;
 
-use tailpost_core::position::Position;
-
 use crate::support::beds::kept_rows;
+use crate::support::beds::kept_rows::wait_for_horizon;
 use crate::support::load::{Account, identity};
 use crate::support::relay::Relay;
 use crate::support::relay::runs::assert_ids_stay;
@@ -36,25 +35,6 @@ fn insert_old_rows(bed: &Bed) {
     bed.app().run(&format!(
         "INSERT INTO events (id, aggregate_id, payload, created_at) VALUES {rows}"
     ));
-}
-
-/// Waits until the checkpoint shows that all rows so far were read.
-fn wait_for_horizon(bed: &Bed, relay: &Relay) {
-    let newest = match bed.db() {
-        Db::Postgres => "extract(epoch FROM max(created_at))",
-        _ => "unix_timestamp(max(created_at))",
-    };
-    let newest = bed
-        .app()
-        .text(&format!("SELECT concat(floor({newest} * 1000000), '') FROM events"));
-    let newest_us: i64 = newest.parse().unwrap();
-    let covers_rows = |saved: Position| {
-        let (horizon, all) = (saved.reached_horizon()?, saved.horizons()?);
-        Some(horizon.time_us > newest_us && horizon.keys == all.keys)
-    };
-    eventually(DEADLINE, "a horizon after the rows", || {
-        relay.position().and_then(covers_rows) == Some(true)
-    });
 }
 
 /// Delivers the rows `0..rows`, and leaves the relay running.

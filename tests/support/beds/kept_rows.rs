@@ -6,6 +6,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
+use tailpost_core::position::Position;
+
 use super::app::App;
 use crate::support::cli::Ended;
 use crate::support::kafka::Record;
@@ -133,6 +135,25 @@ pub fn try_to_skip_the_log(bed: &Bed, relay: &Relay) -> Ended {
         Bed::Mongodb(_) => panic!("this test needs SQL"),
     };
     relay.command(&["position", "set"], &[option, &end, "--accept-gap"])
+}
+
+/// Waits until the checkpoint shows that all rows so far were read.
+pub fn wait_for_horizon(bed: &Bed, relay: &Relay) {
+    let newest = match bed.db() {
+        Db::Postgres => "extract(epoch FROM max(created_at))",
+        _ => "unix_timestamp(max(created_at))",
+    };
+    let newest = bed
+        .app()
+        .text(&format!("SELECT concat(floor({newest} * 1000000), '') FROM events"));
+    let newest_us: i64 = newest.parse().unwrap();
+    let covers_rows = |saved: Position| {
+        let (horizon, all) = (saved.reached_horizon()?, saved.horizons()?);
+        Some(horizon.time_us > newest_us && horizon.keys == all.keys)
+    };
+    eventually(DEADLINE, "a horizon after the rows", || {
+        relay.position().and_then(covers_rows) == Some(true)
+    });
 }
 
 /// Waits until the table has this many rows.

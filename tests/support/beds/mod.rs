@@ -4,6 +4,7 @@ pub mod any;
 pub mod app;
 pub mod kept_rows;
 pub mod managed_admin;
+pub mod marked_rows;
 pub mod mongodb;
 pub mod mysql;
 pub mod postgres;

@@ -11,6 +11,7 @@ mod files;
 mod kafka_login;
 mod lints;
 mod logins;
+mod marks;
 mod mongodb;
 mod mysql;
 mod past;

@@ -7,12 +7,14 @@
 //! A second play, [`tables`], has a backfill and a cleanup, and people work on the outbox tables. It adds the second
 //! rule: each row that tailpost deleted is in the target, or was skipped by the file's filter. In a third play,
 //! [`split_table`], the filter's rows belong to another pipeline. The fourth, [`refills`], has `refill: true`, a
-//! cleanup and a backfill's condition together.
+//! cleanup and a backfill's condition together. The fifth, [`marks`], adds the rule that a row is marked as published
+//! only if the target has its record.
 //!
 //! `make test-all` plays two seeds of each. `make chaos RUN=people SEED=n SEEDS=200` plays 200 seeds from `n` on each database.
 
 mod deeds;
 mod ledger;
+mod marks;
 mod refills;
 mod remedies;
 mod split_table;
@@ -76,6 +78,12 @@ over_each!(an_unattended_refill_sends_only_events_of_the_gap_and_repeats_in_thei
     #[ignore] postgres, #[ignore] mariadb, #[ignore] mysql);
 fn an_unattended_refill_sends_only_events_of_the_gap_and_repeats_in_their_order(db: Db) {
     play_seeds(db, refills::play);
+}
+
+over_each!(after_random_faults_exactly_the_delivered_rows_are_marked_as_published:
+    #[ignore] postgres, #[ignore] mariadb, #[ignore] mysql);
+fn after_random_faults_exactly_the_delivered_rows_are_marked_as_published(db: Db) {
+    play_seeds(db, marks::play);
 }
 
 fn play_seeds(db: Db, play: fn(&Servers, u64)) {
