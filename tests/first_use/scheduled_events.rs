@@ -9,7 +9,9 @@ const PAGE: &str = include_str!("../../docs/operate/scheduled-events.md");
 
 /// Schedules four events, and cancels one of them. `later` and `earlier` are SQL for times.
 fn schedule(bed: &Bed, [earliest, earlier, later]: [&str; 3]) {
-    let row = |n: u32, due: &str| format!("('00000000-0000-0000-0000-00000000000{n}', {due}, '1', 'Expired', '{n}')");
+    let row = |n: u32, due: &str| {
+        format!("('00000000-0000-0000-0000-00000000000{n}', {due}, 'Order', '1', 'Expired', '{n}')")
+    };
     let rows = [row(2, earlier), row(1, earliest), row(3, earlier), row(4, later)].join(", ");
     bed.app().run(&format!(
         "INSERT INTO scheduled_events VALUES {rows}; DELETE FROM scheduled_events WHERE id = '00000000-0000-0000-0000-000000000003'"
@@ -41,7 +43,8 @@ fn on_postgres_the_statement_releases_due_events_into_a_table_or_as_messages() {
         bed.kafka.create_topic(&bed.events(), 1, &[]);
         bed.app().run(&format!(
             "{table} DROP TABLE IF EXISTS outbox; \
-             CREATE TABLE outbox (id uuid PRIMARY KEY, aggregate_id text, event_type text, payload jsonb); CREATE SCHEMA outbox; \
+             CREATE TABLE outbox (id serial PRIMARY KEY, aggregate_type text, aggregate_id text, event_type text, payload jsonb); \
+             CREATE SCHEMA outbox; \
              DO $do$ DECLARE grantee regrole; BEGIN {} END $do$",
             include_str!("../../crates/source-postgres/src/discovery/emit.sql").edit("MAX_BYTES", "1000")
         ));
@@ -67,7 +70,9 @@ fn the_scheduled_event_releases_due_events_into_any_outbox(db: Db) {
     for engine in ["InnoDB", "BLACKHOLE"] {
         let bed = Bed::on(db, &server);
         bed.kafka.create_topic(&bed.events(), 1, &[]);
-        bed.app().run(&format!("{table} ALTER TABLE outbox ENGINE = {engine}"));
+        bed.app().run(&format!(
+            "{table} ALTER TABLE outbox ALTER id SET DEFAULT (uuid()), ENGINE = {engine}"
+        ));
         let mut relay = bed.relay(ANY_OUTBOX);
         relay.start_ready();
         schedule(

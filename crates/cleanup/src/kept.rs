@@ -118,10 +118,17 @@ impl OutboxCleaner {
                 rows = count_of(rows, "old rows"),
                 they_were = agree(rows, "it was", "they were")
             )
-            .with_remedy(format!(
-                "replay any open dead letters. Then run {replays}, which sends the rows that it does not find in the \
-                 target, even those that a former poller has sent. `cleanup --also-unsent` gives rows up"
-            ))
+            .with_remedy(if self.context.replayed.has_marks {
+                format!(
+                    "replay any open dead letters, and run {replays} for the unmarked rows. Then `cleanup --also-unsent` \
+                     deletes the rest, such as the rows that a former poller has marked"
+                )
+            } else {
+                format!(
+                    "replay any open dead letters. Then run {replays}, which sends the rows that it does not find in \
+                     the target, even those that a former poller has sent. `cleanup --also-unsent` gives rows up"
+                )
+            })
         });
         let before = self.context.status.replace_undeleted_row_counts(Some(KeptRows {
             rows,
@@ -288,12 +295,9 @@ impl KeptRowSet {
         })
     }
 
-    /// Adds the rows that are not marked as published to those that the cleanup keeps.
-    pub fn with_unmarked_rows(kept: Option<Self>, marks: &MarksContext) -> BoxFuture<'_, Result<Self, SourceError>> {
-        Box::pin(async move {
-            let kept = kept.map(|kept| kept.0.into_inner().unwrap_or_else(PoisonError::into_inner));
-            Ok(Self(Mutex::new(marks.add_unmarked_rows(kept).await?)))
-        })
+    /// With marks, a replay must send no row that is marked as published, although a poller's mark is no proof for the cleanup.
+    pub fn read_unmarked(marks: &MarksContext) -> BoxFuture<'_, Result<Self, SourceError>> {
+        Box::pin(async move { Ok(Self(Mutex::new(marks.scan_unmarked_rows().await?))) })
     }
 
     fn lock_rows(&self) -> MutexGuard<'_, UnnotedRows> {

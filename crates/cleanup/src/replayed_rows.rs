@@ -85,7 +85,7 @@ pub struct ReplayedRowsFile {
     /// Optional sinks count here too.
     has_several_sinks: bool,
     has_cleanup: bool,
-    has_marks: bool,
+    pub(crate) has_marks: bool,
 }
 
 impl ReplayedRowsFile {
@@ -179,15 +179,6 @@ impl ReplayedRowsFile {
             return Ok(());
         }
         self.in_transaction(|file| insert_rows(file, sink.settings_checksum, &rows, []))
-    }
-
-    /// The same file, for a replay whose rows are only to be marked.
-    #[must_use]
-    pub fn without_cleanup(self) -> Self {
-        Self {
-            has_cleanup: false,
-            ..self
-        }
     }
 
     /// Lists each row for the sinks that have not refused it. A replay of its dead letters then completes the evidence.

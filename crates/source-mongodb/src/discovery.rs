@@ -193,6 +193,7 @@ impl DatabaseDiscovery for MongodbDiscovery {
         source: &SourceConfig,
         outbox: &OutboxPlan,
         _has_backfill: bool,
+        _marked_columns: &[String],
     ) -> Result<ServerSetup, SourceError> {
         let SourceConfig::Mongodb(config) = source else {
             unreachable!("the source has the DSN's type")

@@ -154,13 +154,16 @@ impl TableMark {
                     form: form.clone(),
                 },
             ),
-            ColumnValue::Constant(_) | ColumnValue::Error => false,
+            ColumnValue::Constant(value) => is_default(table.columns[*at].default.as_deref(), value),
+            ColumnValue::Error => false,
         };
+        // The application may fill a column that has no default.
+        let is_null = |(_, value): &(usize, ColumnValue)| matches!(value, ColumnValue::Constant(SqlValue::Null));
         match mark.first() {
-            Some((name, _)) if values.iter().all(is_set_by_insert) => Err(unfit(
+            Some((name, _)) if values.iter().all(is_set_by_insert) && !values.iter().all(is_null) => Err(unfit(
                 name,
-                diagnosis!("a new row has that time too, so it would look marked")
-                    .with_remedy("add a column that only the mark sets, such as a status"),
+                diagnosis!("that is the column's default, so a new row would look marked")
+                    .with_remedy("set a column to a value that no new row has"),
             )),
             _ => Ok(Self(values)),
         }
@@ -168,6 +171,10 @@ impl TableMark {
 
     pub fn has_time(&self) -> bool {
         self.0.iter().any(|(_, value)| matches!(value, ColumnValue::Now(_)))
+    }
+
+    pub fn has_time_without_zone(&self, table: &TableDescription) -> bool {
+        self.0.iter().any(|(at, value)| matches!(value, ColumnValue::Now(form) if table.lacks_time_zone(&TimeColumn { at: *at, form: form.clone() })))
     }
 
     /// The SQL condition for the rows that have this mark. It is never NULL.
@@ -209,6 +216,19 @@ impl UpdateRules {
             .iter()
             .find(|(other, _)| other == name)
             .map(|(_, length)| *length)
+    }
+}
+
+/// `default` is the column's expression, such as `'NEW'::text`.
+fn is_default(default: Option<&str>, value: &SqlValue) -> bool {
+    let default = default
+        .and_then(|text| text.split("::").next())
+        .filter(|text| *text != "NULL");
+    let default = default.map(|text| text.trim_matches('\''));
+    match value {
+        SqlValue::Null => default.is_none(),
+        SqlValue::Integer(number) => default == Some(&number.to_string()),
+        SqlValue::Text(text) => default == Some(text),
     }
 }
 

@@ -134,7 +134,10 @@ impl TableDescription {
 
     /// An expression for a 32-bit number that changes if a row is replaced by one with other values in these columns.
     pub fn row_version_sql(&self, columns: &[usize]) -> String {
-        let checksums = columns.iter().map(|at| format!("CRC32({})", self.columns[*at].quoted));
+        // In a condition on one key, MySQL puts the literal in place of the column, and so drops the zeros of ZEROFILL.
+        let checksums = columns
+            .iter()
+            .map(|at| format!("CRC32({})", self.columns[*at].selected));
         match self.dialect {
             SqlDialect::Postgres => "xmin::text::int8".to_owned(),
             SqlDialect::Mysql => format!("CRC32(CONCAT_WS(',', {}))", checksums.collect::<Vec<_>>().join(", ")),

@@ -64,6 +64,11 @@ pub fn find_delivered_row_stores<'a>(
     state_dir: &'a Path,
 ) -> BoxFuture<'a, Result<Vec<Leftover<StoreRemoval>>, DeliveryError>> {
     Box::pin(async move {
+        let contents = if pipeline.marks.is_some() {
+            "the delivery records, with any pending marks,"
+        } else {
+            "the cleanup's delivery records"
+        };
         let mut found = Vec::new();
         for mut notes in NoteStorage::all_for_pipeline(pipeline, state_dir) {
             let has_notes = match notes.list_ids().await {
@@ -79,7 +84,7 @@ pub fn find_delivered_row_stores<'a>(
             };
             found.push(Leftover::new(
                 LeftoverKind::Notes,
-                format!("the cleanup's delivery records in {place}"),
+                format!("{contents} in {place}"),
                 Ok(StoreRemoval::Notes(Box::new(notes))),
             ));
         }

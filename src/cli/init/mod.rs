@@ -240,7 +240,12 @@ async fn generate_pipeline_file_and_sql(arguments: &InitArguments) -> Result<Exi
     warn_of_refused_rows(&pipeline, &rows, &mut remarks);
     dialogue.add_remarks(remarks);
     let mut setup = database
-        .plan_setup(&pipeline.source, &outbox, draft.switch.backfill.is_some())
+        .plan_setup(
+            &pipeline.source,
+            &outbox,
+            draft.switch.backfill.is_some(),
+            &draft.switch.marked_columns,
+        )
         .await?;
     setup.grants_reading |= needs_rows && !setup.statements.is_empty();
     warnings::add_target_and_start_warnings(&mut draft, &setup, &mut dialogue);

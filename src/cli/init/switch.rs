@@ -32,6 +32,8 @@ pub(super) struct PollerSwitch {
     pub(super) backfill: Option<String>,
     /// The section `marks`.
     pub(super) marks: Option<YamlMapping>,
+    /// The columns that the marks may set. A draft has no value for the status yet, but its SQL must grant that column too.
+    pub(super) marked_columns: Vec<String>,
     /// Whether the user has said that no present row is to be sent.
     pub(super) skips_present_rows: bool,
     /// Whether the table or the topic shows that a poller works on the outbox.
@@ -140,7 +142,8 @@ impl PollerSwitch {
                 .map(Option::unwrap_or_default)
                 .join(" ");
             let mut remarks = Remarks::default();
-            switch.marks = search.learn_row_marks(&condition, &mut remarks);
+            let learnt = search.learn_row_marks(&condition, &mut remarks);
+            (switch.marks, switch.marked_columns) = (learnt.section, learnt.columns);
             dialogue.add_remarks(remarks);
         }
         Ok(switch)

@@ -31,13 +31,11 @@ pub(super) struct ReplayEvidence {
 }
 
 impl ReplayEvidence {
-    /// `None` if nothing needs the evidence, or the leading sink's acknowledgements prove nothing. The cleanup needs none
-    /// for a range of time, because most of its rows have their notes already.
-    pub(super) fn new(pipeline: &Pipeline, state_dir: &Path, is_range: bool, is_dry_run: bool) -> Option<Self> {
-        let file = ReplayedRowsFile::new(state_dir, pipeline);
-        (!is_range || pipeline.marks.is_some()).then_some(Self {
+    /// `None` if no rows are marked or deleted, or the leading sink's acknowledgements prove nothing.
+    pub(super) fn new(pipeline: &Pipeline, state_dir: &Path, is_dry_run: bool) -> Option<Self> {
+        Some(Self {
             sink: ReplayedSink::leading(pipeline)?,
-            file: if is_range { file.without_cleanup() } else { file },
+            file: ReplayedRowsFile::new(state_dir, pipeline),
             notes: Arc::new(DeliveryNotes::in_memory()),
             accepts_filtered: false,
             is_dry_run,

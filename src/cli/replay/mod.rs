@@ -63,7 +63,7 @@ pub(super) struct ReplayArguments {
     /// routing key or EXCHANGE/ROUTING_KEY.
     #[arg(long, value_name = "TARGET", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     to: Option<String>,
-    /// Send only the rows that the cleanup keeps or that lack their mark, and that the target is not known to have.
+    /// Send only the rows that the cleanup keeps (with `marks`, the unmarked rows), unless the target has them.
     /// Implies --from rows and --before-start. It needs no --since.
     #[arg(long)]
     kept: bool,
@@ -146,9 +146,10 @@ impl ReplayArguments {
             .resolve_range_and_await_its_end()
             .await
             .map_err(ReplayError::Usage)?;
-        let is_range = !self.kept && ids.is_none();
-        let mut evidence = ReplayEvidence::new(&pipeline, self.pipeline.state_dir(), is_range, self.dry_run)
-            .filter(|_| self.to.is_none());
+        // The cleanup needs no evidence for a range of time, because most of its rows have their notes already.
+        let needs_evidence = self.kept || ids.is_some() || pipeline.marks.is_some();
+        let mut evidence = ReplayEvidence::new(&pipeline, self.pipeline.state_dir(), self.dry_run)
+            .filter(|_| self.to.is_none() && needs_evidence);
         // --where and --id drop events as a filter does.
         let drops_only_by_filters = ids.is_none() && selection.conditions.is_empty();
         if let Some(evidence) = &mut evidence {
@@ -375,7 +376,7 @@ impl ReplayArguments {
         Err(text.to_owned())
     }
 
-    /// `None` without `--kept`.
+    /// `None` without `--kept`. With marks, these are the unmarked rows, and there is no cleanup to ask.
     async fn read_kept_rows(
         &self,
         pipeline: &Pipeline,
@@ -386,16 +387,18 @@ impl ReplayArguments {
         if self.selection.since.is_some() {
             complain!("note: kept rows from before --since are not sent");
         }
-        let (state_dir, mut kept) = (self.pipeline.state_dir(), None);
-        let (context, keeping) = sources::cleanup_of(pipeline, state_dir, &new_pipeline_status(pipeline)).unzip();
-        let _keeping = keeping.map(|keeping| AbortOnDropHandle::new(tokio::spawn(keeping)));
-        if let Some(context) = &context {
-            kept = Some(KeptRowSet::read(context.clone()).await?);
-        }
+        let state_dir = self.pipeline.state_dir();
         if let Some(marks) = sources::marks_of(pipeline, state_dir) {
-            kept = Some(KeptRowSet::with_unmarked_rows(kept, &marks).await?);
+            return Ok(Some((Arc::new(KeptRowSet::read_unmarked(&marks).await?), None)));
         }
-        Ok(kept.map(|kept| (Arc::new(kept), context)))
+        let Some((context, keeping)) = sources::cleanup_of(pipeline, state_dir, &new_pipeline_status(pipeline)) else {
+            return Ok(None);
+        };
+        let _keeping = AbortOnDropHandle::new(tokio::spawn(keeping));
+        Ok(Some((
+            Arc::new(KeptRowSet::read(context.clone()).await?),
+            Some(context),
+        )))
     }
 }
 

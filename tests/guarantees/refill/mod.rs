@@ -11,7 +11,7 @@ use crate::support::load::{Account, identity};
 use crate::support::relay::Relay;
 use crate::support::relay::runs::assert_ids_stay;
 use crate::support::server::OwnServer;
-use crate::support::{Bed, DEADLINE, Db, eventually};
+use crate::support::{Bed, DEADLINE, Db};
 
 const REFILL: &str = "refill: true";
 

@@ -53,9 +53,14 @@ fn a_row_is_marked_only_after_the_target_has_acknowledged_its_record(db: Db) {
 over_each!(a_dead_letter_marks_its_row_with_any_error_until_its_replay: postgres, mysql, mariadb);
 fn a_dead_letter_marks_its_row_with_any_error_until_its_replay(db: Db) {
     let bed = bed(db);
-    if db == Db::Mariadb {
-        bed.app()
-            .run("ALTER TABLE events MODIFY last_error varchar(255) CHARSET latin1");
+    match db {
+        Db::Postgres => bed
+            .app()
+            .run("CREATE DOMAIN short AS varchar(255); ALTER TABLE events ALTER last_error TYPE short"),
+        Db::Mariadb => bed
+            .app()
+            .run("ALTER TABLE events MODIFY last_error varchar(255) CHARSET latin1"),
+        _ => {}
     }
     let answer = format!("it's \"bad\" \\ \0 ?; 🦀 {}", "é".repeat(50_000));
     let target = Target::new(move |request, _| match request.text() {
@@ -188,4 +193,18 @@ fn dev_mode_marks_nothing() {
     relay.wait_published(3);
     relay.stop();
     assert_eq!(count_with(&bed, "NEW"), 3);
+}
+
+#[test]
+fn a_lone_row_with_a_zerofill_key_is_marked_and_deleted() {
+    let bed = bed(Db::Mysql);
+    kept_rows::grant_on_mysql(&bed, &format!("DELETE ON {}.events", bed.name));
+    bed.app()
+        .run("ALTER TABLE events MODIFY seq int(8) unsigned zerofill AUTO_INCREMENT");
+    let mut relay = kept_rows::relay(&bed, "", &format!("{MARKS}\n  cleanup: {{after: 0s}}"));
+    kept_rows::insert(&mut bed.app(), 0..1);
+    relay.run_once();
+    assert_eq!(count_with(&bed, "SENT"), 1);
+    relay.start_ready();
+    kept_rows::wait_rows(&bed, "events", 0);
 }

@@ -3,6 +3,7 @@
 use super::assert_succeeds;
 use crate::support::beds::kept_rows;
 use crate::support::beds::marked_rows::{self, MARKS, bed, count_with};
+use crate::support::faults::remedy;
 use crate::support::kafka::Record;
 use crate::support::server::OwnServer;
 use crate::support::{Bed, DEAD_LETTERS, DEADLINE, Db, EditText, over_each};
@@ -118,4 +119,17 @@ fn a_refill_after_the_late_mark_of_an_old_row_sends_only_the_gap(db: Db) {
         assert_eq!(values(&reader.all()[before..]), events(6..9), "{marks}");
         assert_eq!(count_with(&bed, "SENT"), if marks.is_empty() { 1 } else { 10 });
     }
+}
+
+#[test]
+fn with_a_cleanup_a_replay_of_the_kept_rows_sends_none_that_a_poller_has_marked() {
+    let bed = bed(Db::Postgres);
+    insert(&bed, 0..3);
+    bed.app()
+        .run("UPDATE events SET status = 'SENT', sent_at = now() WHERE id <> 'e1'");
+    let mut relay = kept_rows::relay(&bed, "", &format!("{MARKS}\n  cleanup: {{after: 0s}}"));
+    relay.start_ready();
+    remedy::run_command(&relay.wait_alert("kept_rows"), "tailpost replay");
+    kept_rows::wait_rows(&bed, "events", 2);
+    assert_eq!(values(bed.reader(&["events"]).all()), events([1]));
 }

@@ -77,17 +77,22 @@ fn check_names_a_wrong_column_and_a_value_that_does_not_fit(db: Db) {
         bed.app().run("CREATE TYPE kind AS ENUM ('a', 'b')");
     }
     bed.app().run(&format!(
-        "ALTER TABLE events ADD kind {kind}, ADD done boolean, ADD sent_ms bigint, \
+        "ALTER TABLE events ADD kind {kind}, ADD done boolean, ADD sent_ms bigint, ADD sent_s int, \
          ADD CONSTRAINT known CHECK (status IN ('NEW', 'SENT'))"
     ));
-    kept_rows::grant_on_mysql(&bed, &format!("UPDATE (kind, done, sent_ms) ON {}.events", bed.name));
+    kept_rows::grant_on_mysql(
+        &bed,
+        &format!("UPDATE (kind, done, sent_ms, sent_s) ON {}.events", bed.name),
+    );
     let relay = |mark: &str| kept_rows::relay(&bed, "", &format!("marks: {{published: {{{mark}}}}}"));
     for (mark, text) in [
         ("state: SENT", "has no column `state`"),
         ("status: DONE", "constraint `known`"),
         ("status: DISPATCHED", "at most 9 characters"),
         ("status: null", "NOT NULL"),
+        ("status: NEW, last_error: null", "would look marked"),
         ("kind: c", "enum"),
+        ("sent_s: '${now:ms}'", "int"),
         ("sent_at: now", "write `${now}`"),
         ("sent_ms: '${now}'", "${now:ms}"),
         ("last_error: '${now}'", "holds no time"),

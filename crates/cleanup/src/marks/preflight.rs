@@ -42,9 +42,18 @@ fn describe_table(context: &MarksContext, table: &TableToMark) -> Vec<Finding> {
     } else {
         "as published"
     };
+    let is_utc = table
+        .marks
+        .each()
+        .any(|mark| mark.has_time_without_zone(&table.stored.table));
+    let zone = if is_utc {
+        ", with times in UTC unless you set `time_zone`"
+    } else {
+        ""
+    };
     let mut findings = vec![Finding::good(
         SUBJECT,
-        format!("rows of `{name}` are marked {outcomes}"),
+        format!("rows of `{name}` are marked {outcomes}{zone}"),
     )];
     let triggers = table.rules.triggers.iter().map(|trigger| {
         diagnosis!("each mark fires the UPDATE trigger `{trigger}` of `{name}`")

@@ -13,10 +13,10 @@ use tailpost_sql::join_with_and;
 
 use super::table::{BATCH_ROWS, RowToMark, TableToMark};
 use super::{MarkingConnection, MarksContext};
+use crate::ReplayedRowsError;
 use crate::kept::run_blocking;
 use crate::table::{FoundRow, ScanPosition};
 use crate::unnoted_rows::UnnotedRows;
-use crate::{ReplayedRowsError, table_index};
 
 #[derive(Debug, thiserror::Error, Failure)]
 pub enum ReplayMarksError {
@@ -136,24 +136,19 @@ impl MarksContext {
         .await
     }
 
-    /// Adds the rows that are not marked as published, unless the backfill's condition leaves them out.
-    pub(crate) async fn add_unmarked_rows(&self, rows: Option<UnnotedRows>) -> Result<UnnotedRows, SourceError> {
+    /// The rows that are not marked as published, unless the backfill's condition leaves them out.
+    pub(crate) async fn scan_unmarked_rows(&self) -> Result<UnnotedRows, SourceError> {
         let mut marking = self.connect().await?;
         let mut tables = Vec::new();
         for at in 0..marking.outboxes.len() {
             tables.push(marking.prepare_table(self, at).await?);
         }
-        let mut rows = match rows {
-            Some(rows) => rows,
-            None => UnnotedRows::new(Vec::from_iter(tables.iter().map(|table| table.stored.clone())))?,
-        };
+        let mut rows = UnnotedRows::new(Vec::from_iter(tables.iter().map(|table| table.stored.clone())))?;
         let backfill = self.backfill.as_ref().filter(|backfill| backfill.tables.is_empty());
-        for table in tables {
+        for (at, table) in tables.iter().enumerate() {
             let chosen = backfill.and_then(|backfill| backfill.condition.clone());
             let condition = join_with_and([Some(table.unpublished_sql()), Some(table.stored.ours.clone()), chosen]);
-            if let Some(at) = table_index(&rows.tables, &table.stored.table.name) {
-                rows.scan_table(&mut marking.connection, at, &condition, drop).await?;
-            }
+            rows.scan_table(&mut marking.connection, at, &condition, drop).await?;
         }
         marking.connection.close().await;
         Ok(rows)

@@ -3,8 +3,6 @@
 mod comparison;
 mod referenced;
 
-use std::collections::BTreeSet;
-
 pub use comparison::{ColumnProblem, OutboxTable, Severity, UnsuitableColumn};
 use tailpost_core::report::{Diagnosis, diagnosis};
 use tailpost_core::row::{NameCase, Table};
@@ -213,11 +211,6 @@ impl OutboxFields {
     /// Whether the pipeline marks or deletes delivered rows, and so needs their keys.
     pub fn tracks_delivered_rows(&self) -> bool {
         self.marks.is_some() || self.cleanup.is_some()
-    }
-
-    /// The columns that the marks set, each once.
-    pub fn marked_columns(&self) -> BTreeSet<&str> {
-        self.marks.iter().flat_map(MarksConfig::columns).collect()
     }
 
     /// The key of the pipeline file that reads this column of an outbox; `None` if no key does.

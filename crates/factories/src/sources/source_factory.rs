@@ -84,7 +84,8 @@ impl SourceFactory {
     ) -> Result<(), SourceError> {
         let source = &self.backfill.source;
         log.batches.set_outbox_fields(source.outbox_fields());
-        log.batches.records_horizons = !self.identity.is_temporary_reader() && source.events_without_rows().is_none();
+        log.batches.is_pipeline = !self.identity.is_temporary_reader();
+        log.batches.records_horizons = log.batches.is_pipeline && source.events_without_rows().is_none();
         let mut may_be_stale = log.may_have_stale_checkpoint();
         let (mut refused, mut refill) = (None::<String>, None::<Box<DecidedRefill>>);
         loop {

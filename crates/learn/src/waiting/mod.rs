@@ -11,6 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 pub use condition::ConditionSyntax;
 pub(crate) use marks::may_be_bookkeeping;
 pub use marks::{SentMarks, WaitingRows, find_creation_time};
+pub use row_marks::LearntMarks;
 use status::{StatusValues, is_plain, means_failed, means_given_up, means_waiting};
 use tailpost_config::BackfillConfig;
 use tailpost_source::discovery::RowGroup;

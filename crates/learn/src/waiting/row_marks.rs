@@ -1,5 +1,7 @@
 //! Learns the section `marks`: the values that a poller leaves in a row that it has sent, or has given up.
 
+use std::collections::BTreeSet;
+
 use tailpost_convert::yaml::{YamlMapping, YamlNode};
 use tailpost_core::time::time_format::TimeUnit;
 use tailpost_source::discovery::{FoundColumn, StoredType};
@@ -15,21 +17,28 @@ use crate::remarks::Remarks;
 const DEAD: &str = "dead dlq poison parked quarantine exhausted permanent abandon givenup gaveup";
 const ERROR_COLUMNS: &str = "error exception failurereason failreason failuremessage";
 
+pub struct LearntMarks {
+    /// `None` if nothing shows how a sent row is marked.
+    pub section: Option<YamlMapping>,
+    /// The columns that it sets. Without any row, these include the status, whose value the rows will show.
+    pub columns: Vec<String>,
+}
+
 impl<Select> ConditionSearch<'_, Select> {
-    /// `condition` selects the waiting rows. `None` if nothing shows how a sent row is marked.
-    pub fn learn_row_marks(&self, condition: &str, remarks: &mut Remarks) -> Option<YamlMapping> {
+    /// `condition` selects the waiting rows.
+    pub fn learn_row_marks(&self, condition: &str, remarks: &mut Remarks) -> LearntMarks {
         let (mut published, mut dead_letter) = (YamlMapping::default(), YamlMapping::default());
-        let mut has_status = false;
+        let unread = self.marks.status.filter(|_| self.groups.is_empty());
+        let (mut columns, mut has_status) = (BTreeSet::from_iter(unread.map(|column| &column.name)), false);
         for column in self.marks.candidates.iter().copied() {
             let Some(value) = self.find_sent_value(column, condition, remarks) else {
                 continue;
             };
             has_status |= self.marks.status.is_some_and(|status| status.name == column.name);
             published.set(&column.name, value, "");
+            columns.insert(&column.name);
         }
-        if published.is_empty() {
-            return None;
-        }
+        let is_marked = !published.is_empty();
         if let Some(column) = self.marks.status.filter(|_| has_status) {
             let statuses = self.statuses_of(column);
             let all = statuses.all();
@@ -43,7 +52,13 @@ impl<Select> ConditionSearch<'_, Select> {
                 )),
             }
         }
-        if let Some(column) = self.marks.unsent.iter().find(|column| is_for_errors(column)) {
+        if let Some(column) = self
+            .marks
+            .unsent
+            .iter()
+            .find(|column| is_for_errors(column) && !columns.is_empty())
+        {
+            columns.insert(&column.name);
             dead_letter.set(&column.name, YamlNode::text(format_placeholder("error")), "");
             let empty = if column.is_nullable {
                 YamlNode::Plain("null".to_owned())
@@ -57,7 +72,10 @@ impl<Select> ConditionSearch<'_, Select> {
         if !dead_letter.is_empty() {
             marks.set("dead_letter", YamlNode::Mapping(dead_letter), "");
         }
-        Some(marks)
+        LearntMarks {
+            section: is_marked.then_some(marks),
+            columns: Vec::from_iter(columns.into_iter().cloned()),
+        }
     }
 
     fn statuses_of<'a>(&'a self, column: &'a FoundColumn) -> StatusValues<'a> {

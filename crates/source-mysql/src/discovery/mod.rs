@@ -275,11 +275,12 @@ impl DatabaseDiscovery for MysqlDiscovery {
 
     async fn plan_setup(
         &mut self,
-        source: &SourceConfig,
+        _source: &SourceConfig,
         outbox: &OutboxPlan,
         _has_backfill: bool,
+        marked_columns: &[String],
     ) -> Result<ServerSetup, SourceError> {
-        Ok(self.list_missing_setup(source, outbox).await?)
+        Ok(self.list_missing_setup(outbox, marked_columns).await?)
     }
 
     async fn close(self: Box<Self>) {

@@ -2,7 +2,7 @@
 
 use tailpost_clients::hosting::DatabaseHosting;
 use tailpost_clients::mysql::MysqlClientError;
-use tailpost_config::{MysqlHost, SourceConfig};
+use tailpost_config::MysqlHost;
 use tailpost_core::report::shell::quote_for_shell;
 use tailpost_core::report::{Failure, diagnosis};
 use tailpost_source::SourceError;
@@ -74,15 +74,15 @@ impl MysqlDiscovery {
 
     pub(super) async fn list_missing_setup(
         &mut self,
-        source: &SourceConfig,
         outbox: &OutboxPlan,
+        marked_columns: &[String],
     ) -> Result<ServerSetup, SourceError> {
         let mut setup = self.plan_binlog_settings_and_grants().await?;
         match outbox {
             OutboxPlan::New(new) => self.plan_outbox_table_creation(new, &mut setup).await?,
             OutboxPlan::Table(table) => {
                 self.plan_existing_table(table, &mut setup).await?;
-                self.plan_update_grant(table, source, &mut setup).await?;
+                self.plan_update_grant(table, marked_columns, &mut setup).await?;
             }
         }
         Ok(setup)
@@ -112,10 +112,10 @@ impl MysqlDiscovery {
     async fn plan_update_grant(
         &mut self,
         table: &FoundTable,
-        source: &SourceConfig,
+        columns: &[String],
         setup: &mut ServerSetup,
     ) -> Result<(), MysqlError> {
-        let columns = Vec::from_iter(source.outbox_fields().marked_columns().into_iter().map(quote_name));
+        let columns = Vec::from_iter(columns.iter().map(|name| quote_name(name)));
         if columns.is_empty() {
             return Ok(());
         }

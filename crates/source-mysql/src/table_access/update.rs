@@ -17,8 +17,8 @@ const STRICT: &str = "SET SESSION sql_mode = 'STRICT_ALL_TABLES'";
 /// CHECK of MySQL and of MariaDB.
 const ROW_REFUSES: [u16; 12] = [1048, 1062, 1264, 1265, 1366, 1406, 3988, 1216, 1452, 1644, 3819, 4025];
 
-const COLUMNS: &str =
-    "SELECT COLUMN_NAME, IS_NULLABLE, CHARACTER_MAXIMUM_LENGTH, COLUMN_TYPE FROM information_schema.COLUMNS";
+const COLUMNS: &str = "SELECT COLUMN_NAME, IS_NULLABLE, CHARACTER_MAXIMUM_LENGTH, NUMERIC_PRECISION, COLUMN_TYPE \
+                       FROM information_schema.COLUMNS";
 
 impl MysqlTableConnection {
     async fn connect_writer(&self) -> Result<MysqlWriter, MysqlClientError> {
@@ -29,7 +29,8 @@ impl MysqlTableConnection {
         Ok(writer)
     }
 
-    /// Never waits for a lock, for the reason that [`Self::delete_in_transaction`] gives.
+    /// Waits for no row's lock, for the reason that [`Self::delete_in_transaction`] gives. MySQL can still wait a second for
+    /// a locked gap in an index of a marked column, because no statement can test such a gap.
     pub(super) async fn update_in_transaction(
         &mut self,
         table: &TableDescription,
@@ -89,7 +90,7 @@ impl MysqlTableConnection {
         let of_table = format!("WHERE TABLE_SCHEMA = {schema} AND TABLE_NAME = {name}");
         let mut rules = UpdateRules::default();
         for row in self.client.query(ACTION, &format!("{COLUMNS} {of_table}")).await? {
-            let [Some(column), Some(is_nullable), length, Some(column_type)] = &row[..] else {
+            let [Some(column), Some(is_nullable), length, digits, Some(column_type)] = &row[..] else {
                 continue;
             };
             let quoted = SqlDialect::Mysql.quote_name(column);
@@ -102,6 +103,10 @@ impl MysqlTableConnection {
                 rules
                     .constraints
                     .push((column_type.clone(), format!("{quoted} IN {labels}")));
+            } else if let Some(digits) = digits {
+                rules
+                    .constraints
+                    .push((column_type.clone(), format!("abs({quoted}) < 1e{digits}")));
             } else if let Some(length) = length.as_ref().and_then(|length| length.parse().ok()) {
                 rules.lengths.push((column.clone(), length));
             }

@@ -225,10 +225,13 @@ impl DatabaseDiscovery for PostgresDiscovery {
         source: &SourceConfig,
         outbox: &OutboxPlan,
         has_backfill: bool,
+        marked_columns: &[String],
     ) -> Result<ServerSetup, SourceError> {
         let SourceConfig::Postgres(config) = source else {
             unreachable!("the source has the DSN's type")
         };
-        Ok(self.list_missing_setup(config, outbox, has_backfill).await?)
+        Ok(self
+            .list_missing_setup(config, outbox, has_backfill, marked_columns)
+            .await?)
     }
 }

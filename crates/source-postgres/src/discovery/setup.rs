@@ -46,6 +46,7 @@ impl PostgresDiscovery {
         config: &config::PostgresSourceConfig,
         outbox: &OutboxPlan,
         has_backfill: bool,
+        marked_columns: &[String],
     ) -> Result<ServerSetup, PostgresError> {
         const DATABASE: &str = "SELECT session_user::text, pg_get_userbyid(datdba)::text, \
             has_database_privilege('public', oid, 'CONNECT') FROM pg_database WHERE datname = current_database()";
@@ -90,7 +91,7 @@ impl PostgresDiscovery {
         match outbox {
             OutboxPlan::Table(table) => {
                 plan_read_grants(table, &role, &access, &mut setup);
-                self.plan_update_grant(table, &role, config, &mut setup).await?;
+                self.plan_update_grant(table, &role, marked_columns, &mut setup).await?;
                 setup.grants_reading = !access.may_read || has_backfill && access.hides_rows;
             }
             OutboxPlan::New(new) => self.plan_emit_function(new, &database_owner, &mut setup).await?,
@@ -205,12 +206,12 @@ END",
         &self,
         table: &FoundTable,
         role: &str,
-        config: &config::PostgresSourceConfig,
+        columns: &[String],
         setup: &mut ServerSetup,
     ) -> Result<(), PostgresError> {
         const MAY_UPDATE: &str = "SELECT bool_and(has_column_privilege(c.oid, name, 'UPDATE')) IS TRUE FROM unnest($3::text[]) name, \
             pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace WHERE nspname = $1 AND relname = $2";
-        let columns = Vec::from_iter(config.outbox_fields.marked_columns());
+
         if columns.is_empty() {
             return Ok(());
         }
@@ -218,7 +219,7 @@ END",
             .control
             .query_rows(ACTION, MAY_UPDATE, &[&table.schema, &table.name, &columns])
             .await?;
-        let columns = Vec::from_iter(columns.into_iter().map(quote_identifier)).join(", ");
+        let columns = Vec::from_iter(columns.iter().map(|name| quote_identifier(name))).join(", ");
         let [schema, name, role] = [&*table.schema, &table.name, role].map(quote_identifier);
         let grant = format!("GRANT UPDATE ({columns}){BREAK}ON {schema}.{name}{BREAK}TO {role}");
         setup.add(wrap_long_lines(&grant), !first_cell::<bool>(&rows, ACTION)?);

@@ -20,8 +20,8 @@ const ROW_REFUSES: [&str; 2] = ["22", "23"];
 const UPDATE_RULES: &str = "
 WITH family AS (SELECT $1::text::regclass::oid AS id UNION SELECT relid FROM pg_partition_tree($1::text::regclass)),
     columns AS (SELECT * FROM pg_attribute WHERE attrelid = $1::text::regclass AND attnum > 0 AND NOT attisdropped)
-SELECT 'length', attname::text, (atttypmod - 4)::text FROM columns
-    WHERE atttypid IN ('varchar'::regtype, 'bpchar'::regtype) AND atttypmod > 4
+SELECT 'length', attname::text, (greatest(atttypmod, typtypmod) - 4)::text FROM columns JOIN pg_type t ON t.oid = atttypid
+    WHERE ARRAY[atttypid, typbasetype] && '{varchar,bpchar}'::regtype[]::oid[] AND greatest(atttypmod, typtypmod) > 4
 UNION SELECT 'constraint', 'NOT NULL', quote_ident(attname) || ' IS NOT NULL' FROM columns WHERE attnotnull
 UNION SELECT 'constraint', conname::text, pg_get_expr(conbin, conrelid) FROM pg_constraint
     WHERE contype = 'c' AND conrelid = $1::text::regclass

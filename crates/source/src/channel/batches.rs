@@ -35,6 +35,8 @@ pub struct BatchSender {
     /// `None` unless this is a replay that leaves events out here.
     replayed: Option<ReplayFilter>,
     run_history: RunHistoryRecorder,
+    /// Whether the reader is a pipeline, and no command such as `verify`.
+    pub is_pipeline: bool,
     /// Whether the reader is a pipeline whose rows can fill a gap.
     pub records_horizons: bool,
     horizons: Option<HorizonRecorder>,
@@ -58,6 +60,7 @@ impl BatchSender {
             receipts: None,
             replayed: None,
             run_history: RunHistoryRecorder::default(),
+            is_pipeline: false,
             records_horizons: false,
             horizons: None,
             has_left_out: false,
@@ -195,7 +198,9 @@ impl BatchSender {
                 .as_ref()
                 .map_or(0, |status| status.replay_slot_created_at_us()),
         );
-        self.due_times.warn_of_row_that_is_due_later(batch);
+        if self.is_pipeline {
+            self.due_times.warn_of_row_that_is_due_later(batch);
+        }
         if let Some(receipts) = &mut self.receipts {
             receipts.attach_row_fingerprints(batch);
         }

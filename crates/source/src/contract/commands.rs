@@ -140,6 +140,7 @@ pub trait DatabaseDiscovery: Send {
         source: &SourceConfig,
         outbox: &OutboxPlan,
         has_backfill: bool,
+        marked_columns: &[String],
     ) -> Result<ServerSetup, SourceError>;
 
     async fn close(self: Box<Self>) {}
