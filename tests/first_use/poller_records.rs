@@ -462,13 +462,13 @@ fn init_learns_a_value_that_has_the_members_of_the_payload_and_one_more() {
     shop.write(1..=SENT);
     shop.send(1..=SENT, |n| Shape {
         value: format!(
-            r#"{{"kind":"Kind{}","customer":"c-{n}","total":{n}.5,"meta":{{"row":{n}}}}}"#,
+            r#"{{"kind": "Kind{}", "customer": "c-{n}", "total": {n}.5, "meta": {{"row": {n}}}}}"#,
             n % 2
         ),
         ..plain(n)
     });
     let (_, said) = shop.init(&["--backfill", "none"]);
-    let template = r#"{"kind":${string:kind},${members:payload},"meta":{"row":${json:id}}}"#;
+    let template = r#"{"kind": ${string:kind}, ${members:payload}, "meta": {"row": ${json:id}}}"#;
     assert!(
         said.contains(template) && said.contains("30 of the poller's 30 newest"),
         "{said}"

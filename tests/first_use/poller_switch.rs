@@ -120,12 +120,12 @@ fn following_the_poller_guide_loses_no_event_and_keeps_key_value_and_partition(d
         user.run_printed_sql();
         if db == Db::Postgres {
             assert_shows(&first, &drafted);
-        } else {
-            run_in_shell(&init);
-            user.run_printed_sql();
         }
         assert_shows(&run_in_shell(&init), &learnt);
         assert_shows(&user.read("pipeline.yaml"), &file);
+        if db != Db::Postgres {
+            user.run_printed_sql();
+        }
         assert_shows(&run_in_shell(&rehearse), &rehearsed);
         drop(stop_poller);
         poller.join().unwrap();

@@ -70,9 +70,8 @@ fn the_scheduled_event_releases_due_events_into_any_outbox(db: Db) {
     for engine in ["InnoDB", "BLACKHOLE"] {
         let bed = Bed::on(db, &server);
         bed.kafka.create_topic(&bed.events(), 1, &[]);
-        bed.app().run(&format!(
-            "{table} ALTER TABLE outbox ALTER id SET DEFAULT (uuid()), ENGINE = {engine}"
-        ));
+        bed.app()
+            .run(&format!("{table} ALTER TABLE outbox DROP id, ENGINE = {engine}"));
         let mut relay = bed.relay(ANY_OUTBOX);
         relay.start_ready();
         schedule(

@@ -46,15 +46,16 @@ fn describe_table(context: &MarksContext, table: &TableToMark) -> Vec<Finding> {
         .marks
         .each()
         .any(|mark| mark.has_time_without_zone(&table.stored.table));
-    let zone = if is_utc {
-        ", with times in UTC unless you set `time_zone`"
-    } else {
-        ""
-    };
     let mut findings = vec![Finding::good(
         SUBJECT,
-        format!("rows of `{name}` are marked {outcomes}{zone}"),
+        format!("rows of `{name}` are marked {outcomes}"),
     )];
+    findings.extend(is_utc.then(|| {
+        Finding::good(
+            SUBJECT,
+            format!("the marks of `{name}` have UTC times, unless you set `time_zone`"),
+        )
+    }));
     let triggers = table.rules.triggers.iter().map(|trigger| {
         diagnosis!("each mark fires the UPDATE trigger `{trigger}` of `{name}`")
             .with_remedy("make sure that it inserts no event, and changes no column that the pipeline reads")

@@ -42,7 +42,7 @@ pub enum FieldConversion {
     String,
     /// As `String`, but instead of null, the whole member is left out of its object.
     OptionalString,
-    /// The members of an object, without its braces.
+    /// The members of an object as they are stored, without its braces.
     Members,
 }
 

@@ -47,12 +47,10 @@ pub(crate) fn render_payload_template<'a, F>(
             Some(FieldConversion::Optional | FieldConversion::OptionalString)
         );
         if conversion == Some(FieldConversion::Members) {
-            match out[start..] {
-                [b'{', .., b'}'] => {
-                    out.remove(start);
-                    out.pop();
-                }
-                _ if out[start..] == *NULL => out.truncate(start),
+            let object = out.split_off(start);
+            match object.trim_ascii() {
+                [b'{', members @ .., b'}'] => out.extend_from_slice(members.trim_ascii()),
+                NULL => {}
                 _ => return Err(EventProblem::NoObjectForTemplate { field: name.to_owned() }),
             }
         }
@@ -106,7 +104,8 @@ fn write_field(
     conversion: Option<FieldConversion>,
 ) -> Result<(), EventProblem> {
     use FieldConversion::{Json, Members, Optional, OptionalString, Stored, Time, TimeWithDecimals};
-    if conversion == Some(Stored) && field.is_json() {
+    let keeps_whitespace = matches!(conversion, Some(Stored | Members));
+    if keeps_whitespace && field.is_json() {
         let stored = field.bytes().filter(|stored| !stored.is_empty());
         out.extend_from_slice(stored.as_deref().unwrap_or(NULL));
         return Ok(());
@@ -131,7 +130,7 @@ fn write_field(
         Some(Json | Members | Optional | Stored) => {
             let document = json::compact(text, Default::default());
             match document.filter(|json| !field.is_json() && matches!(json[..], [b'{' | b'[', ..])) {
-                Some(_) if conversion == Some(Stored) => out.extend_from_slice(text.as_bytes()),
+                Some(_) if keeps_whitespace => out.extend_from_slice(text.as_bytes()),
                 Some(document) => out.extend_from_slice(&document),
                 None => json::write_string(out, text),
             }
@@ -171,7 +170,7 @@ mod tests {
             (r#"{"a":{"b \"c\"":${optional:null}},"d":1}"#, r#"{"a":{},"d":1}"#),
             (r#"["a:",${optional:null}]"#, r#"["a:",null]"#),
             ("${optional:null}", "null"),
-            (r#"{${members:object}, "b": 1}"#, r#"{"x":[1],"y":"}", "b": 1}"#),
+            (r#"{${members:object}, "b": 1}"#, r#"{"x": [1], "y": "}", "b": 1}"#),
             (r#"{"b":1,${members:empty},${members:p.absent}}"#, r#"{"b":1}"#),
             (
                 r#"{${members:null}, ${members:empty}, "a":${optional:null}, "b":1}"#,
