@@ -35,6 +35,12 @@ pub(super) enum InitError {
     #[error("the DSN names no database, and its user sees no outbox")]
     #[remedy("add the application's database to the DSN")]
     NoDatabase,
+    #[error("only MySQL and MariaDB have BLACKHOLE tables")]
+    #[remedy("leave out --blackhole. On PostgreSQL, a new outbox has no rows anyway")]
+    BlackholeWithoutMysql,
+    #[error("Galera does not replicate a BLACKHOLE table")]
+    #[remedy("leave out --blackhole")]
+    BlackholeInCluster,
     #[error("the database has no table `{name}`; a view or a partition does not count")]
     #[remedy("correct --table, or leave it out")]
     NoSuchTable { name: String },
@@ -56,7 +62,7 @@ impl InitError {
             Self::Usage(_)
             | Self::Mapping(MappingError::InvalidOption(_))
             | Self::Dsn(_)
-            | Self::NoDatabase
+            | Self::NoDatabase | Self::BlackholeWithoutMysql | Self::BlackholeInCluster
             | Self::NoSuchTable { .. } => BAD_CONFIG,
             Self::Source(_)
             | Self::Unanswered { .. }

@@ -77,6 +77,9 @@ pub(super) struct InitArguments {
     /// Offer a new outbox, whatever tables the database has.
     #[arg(long, conflicts_with_all = ["table", "columns", "layout", "backfill"])]
     new_outbox: bool,
+    /// On MySQL and MariaDB, make the new outbox a BLACKHOLE table, whose rows go only to the binlog.
+    #[arg(long, requires = "new_outbox")]
+    blackhole: bool,
     /// The role that may write to the new outbox. In PostgreSQL, the default is the database's owner.
     #[arg(long, value_name = "ROLE", requires = "new_outbox", hide_short_help = true)]
     app_role: Option<String>,
@@ -138,6 +141,9 @@ async fn generate_pipeline_file_and_sql(arguments: &InitArguments) -> Result<Exi
     let target = SinkTarget::parse(&arguments.to)?
         .with_topic_and_exchange(arguments.topic.as_deref(), arguments.exchange.as_deref())?;
     let dsn = DatabaseDsn::parse(&arguments.dsn, &ProcessEnvironment).map_err(InitError::Dsn)?;
+    if arguments.blackhole && !matches!(dsn, DatabaseDsn::Mysql(_)) {
+        return Err(InitError::BlackholeWithoutMysql);
+    }
     let mut database = sources::discover(&dsn).await?;
     let mut dialogue = UserDialogue::interactive_if_terminal();
     let outbox = match find_outbox_table(arguments, &mut *database, &mut dialogue).await? {
@@ -145,6 +151,7 @@ async fn generate_pipeline_file_and_sql(arguments: &InitArguments) -> Result<Exi
         None => OutboxPlan::New(NewOutbox {
             app_role: arguments.app_role.clone(),
             max_event_bytes: target.max_event_bytes(),
+            is_blackhole: arguments.blackhole,
         }),
     };
     let database_name = match &outbox {
@@ -160,6 +167,9 @@ async fn generate_pipeline_file_and_sql(arguments: &InitArguments) -> Result<Exi
         warnings::warn_of_pipelines_on_same_outbox(&outbox_name, &name, &mut dialogue);
     }
     let source = database.query_source_settings(&outbox).await?;
+    if arguments.blackhole && source.galera_node.is_some() {
+        return Err(InitError::BlackholeInCluster);
+    }
     let mut guesses = UserDialogue::default();
     let processor = processor::plan_processor(&outbox, arguments, &target, &outbox_name, &mut guesses)?;
     let mut draft = PipelineFileDraft {

@@ -19,6 +19,10 @@ use crate::start::session::{is_full_row_image, register_as_replica};
 /// The server's error codes for a missing privilege on a database, a table, a column and the whole server.
 const DENIED: [u16; 4] = [1044, 1142, 1143, 1227];
 
+
+/// The start of the comment on a table that the script has created.
+const OWN_OUTBOX: &str = "From tailpost init, for payloads of ";
+
 const WHY_PROCESS: &str = "PROCESS lets a refill tell which rows a purged binlog had. It also reveals the statements of all \
                            sessions, with their values.";
 
@@ -96,13 +100,13 @@ impl MysqlDiscovery {
                 .client
                 .query("read the table's definition", &format!("SHOW CREATE TABLE {name}"))
                 .await?;
-            if let Some(limit) = shown
-                .iter()
-                .flatten()
-                .flatten()
-                .find_map(|sql| size_limit_of_own_outbox(sql))
-            {
-                setup.add_to_script(&create_outbox_statement(&name, limit));
+            let mut texts = shown.iter().flatten().flatten();
+            if let Some((sql, limit)) = texts.find_map(|sql| Some((sql, size_limit_of_own_outbox(sql)?))) {
+                let is_blackhole = sql.contains(") ENGINE=BLACKHOLE");
+                if is_blackhole {
+                    self.plan_blackhole_engine(setup).await?;
+                }
+                setup.add_to_script(&create_outbox_statement(&name, limit, is_blackhole));
             }
         }
         setup.add_to_script(&self.grant_statement("SELECT", &name));
@@ -146,8 +150,11 @@ impl MysqlDiscovery {
                 "{name} exists already. To map its own columns, leave out --new-outbox"
             ));
         }
+        if new.is_blackhole {
+            self.plan_blackhole_engine(setup).await?;
+        }
         setup.add(
-            create_outbox_statement(&name, &new.max_event_bytes.to_string()),
+            create_outbox_statement(&name, &new.max_event_bytes.to_string(), new.is_blackhole),
             !exists,
         );
         let may_read = self.may_read_table(&name).await?;
@@ -157,6 +164,28 @@ impl MysqlDiscovery {
             setup.add(format!("GRANT INSERT ON {name} TO {}", account.join("@")), true);
         }
         Ok(())
+    }
+
+    /// The engine is a plugin in MariaDB. Some services have removed it from MySQL.
+    async fn plan_blackhole_engine(&mut self, setup: &mut ServerSetup) -> Result<(), MysqlError> {
+        const INSTALL: &str = "INSTALL SONAME 'ha_blackhole'";
+        const LIST: &str = "SELECT 1 FROM information_schema.ENGINES WHERE ENGINE = 'BLACKHOLE' AND SUPPORT <> 'NO'";
+        let is_missing = self.client.query("list the storage engines", LIST).await?.is_empty();
+        if self.is_mariadb() {
+            setup.add_to_script(&conditional_statement(&format!("NOT EXISTS ({LIST})"), INSTALL));
+            if is_missing {
+                setup.add_missing(INSTALL.to_owned());
+            }
+        } else if is_missing {
+            setup
+                .other_steps
+                .push("leave out --blackhole, because this server lacks that engine".into());
+        }
+        Ok(())
+    }
+
+    fn is_mariadb(&self) -> bool {
+        self.client.version().contains("MariaDB")
     }
 
     async fn plan_binlog_settings_and_grants(&mut self) -> Result<ServerSetup, MysqlError> {
@@ -191,13 +220,12 @@ impl MysqlDiscovery {
     }
 
     fn client_command(&self) -> String {
-        let is_mariadb = self.client.version().contains("MariaDB");
         let server = match self.endpoint.host() {
             // For `localhost`, the client would ignore the port and use its default socket.
             MysqlHost::Tcp { name, port } => format!("--protocol=tcp -h {} -P {port}", quote_for_shell(name)),
             MysqlHost::Socket(path) => format!("-S {}", quote_for_shell(&path.to_string_lossy())),
         };
-        format!("{} {server} -u root -p <", if is_mariadb { "mariadb" } else { "mysql" })
+        format!("{} {server} -u root -p <", if self.is_mariadb() { "mariadb" } else { "mysql" })
     }
 
     fn grant_statement(&self, privileges: &str, object: &str) -> String {
@@ -219,26 +247,37 @@ impl MysqlDiscovery {
     }
 }
 
-fn create_outbox_statement(quoted_name: &str, max_event_bytes: &str) -> String {
-    let create = include_str!("outbox.sql").trim_end();
-    create
-        .replace("MAX_BYTES", max_event_bytes)
-        .replace("OUTBOX_NAME", quoted_name)
+fn create_outbox_statement(quoted_name: &str, max_event_bytes: &str, is_blackhole: bool) -> String {
+    // BLACKHOLE counts from 1 in each statement, and MySQL refuses a default such as UUID() there. So that table has no
+    // id, and its events get theirs from the binlog.
+    let (id, index, engine) = if is_blackhole {
+        ("", "", "BLACKHOLE")
+    } else {
+        ("\n  id BIGINT AUTO_INCREMENT PRIMARY KEY,", ",\n  INDEX (created_at)", "InnoDB")
+    };
+    let columns = include_str!("outbox_columns.sql").trim_end().replace("MAX_BYTES", max_event_bytes);
+    format!(
+        "CREATE TABLE IF NOT EXISTS {quoted_name} ({id}\n{columns}{index}\n) ENGINE = {engine} DEFAULT CHARSET = utf8mb4 \
+         COMMENT = '{OWN_OUTBOX}{max_event_bytes} bytes at most'"
+    )
 }
 
 /// `None` unless the script of an earlier `init` has created the table.
 fn size_limit_of_own_outbox(definition: &str) -> Option<&str> {
-    let (_, rest) = definition.split_once("From tailpost init, for payloads of ")?;
+    let (_, rest) = definition.split_once(OWN_OUTBOX)?;
     rest.split(' ').next().filter(|limit| limit.parse::<u64>().is_ok())
 }
 
 /// Runs a SET GLOBAL only if the administrator may, because the client stops a script at the first error.
 fn if_permitted(change: &str) -> String {
+    const MAY_SET: &str = "EXISTS (SELECT 1 FROM information_schema.USER_PRIVILEGES WHERE REPLACE(GRANTEE, CHAR(39 USING ascii), '') = CURRENT_USER()
+  AND PRIVILEGE_TYPE IN ('SUPER', 'SYSTEM_VARIABLES_ADMIN'))";
+    conditional_statement(MAY_SET, change)
+}
+
+fn conditional_statement(condition: &str, change: &str) -> String {
     format!(
-        "SET @change = IF(EXISTS (SELECT 1 FROM information_schema.USER_PRIVILEGES WHERE REPLACE(GRANTEE, CHAR(39 USING ascii), '') = CURRENT_USER()
-  AND PRIVILEGE_TYPE IN ('SUPER', 'SYSTEM_VARIABLES_ADMIN')), '{}', 'DO 0');
-PREPARE change_setting FROM @change;
-EXECUTE change_setting",
+        "SET @change = IF({condition}, '{}', 'DO 0');\nPREPARE change_setting FROM @change;\nEXECUTE change_setting",
         change.replace('\'', "''")
     )
 }

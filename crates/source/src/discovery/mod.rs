@@ -19,6 +19,8 @@ pub struct NewOutbox {
     /// The role that may emit. Without it, PostgreSQL's function is granted to the database's owner.
     pub app_role: Option<String>,
     pub max_event_bytes: usize,
+    /// Whether MySQL's table writes only to the binlog.
+    pub is_blackhole: bool,
 }
 
 /// The parts of a pipeline file's source that depend on the database.
