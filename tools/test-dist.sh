@@ -7,7 +7,7 @@ cd "$(dirname "$(readlink -f "$0")")/.."
 [ "$(id -u)" = 0 ] || { echo "test-dist: needs root, to boot a container" >&2; exit 1; }
 target=$(cargo metadata --format-version 1 --no-deps --locked | sed 's/.*"target_directory":"\([^"]*\)".*/\1/')
 dist=$target/dist debian=$target/dist-debian work=$(mktemp -d) native=$(dpkg --print-architecture)
-# 5 % above the size of version 0.2.0. docs/build.md says what the megabytes are.
+# 5 % above the size of version 0.2.0.
 LARGEST_IMAGE=54300000
 
 fail() { echo "test-dist: $*" >&2; exit 1; }
