@@ -62,7 +62,9 @@ impl InitError {
             Self::Usage(_)
             | Self::Mapping(MappingError::InvalidOption(_))
             | Self::Dsn(_)
-            | Self::NoDatabase | Self::BlackholeWithoutMysql | Self::BlackholeInCluster
+            | Self::NoDatabase
+            | Self::BlackholeWithoutMysql
+            | Self::BlackholeInCluster
             | Self::NoSuchTable { .. } => BAD_CONFIG,
             Self::Source(_)
             | Self::Unanswered { .. }

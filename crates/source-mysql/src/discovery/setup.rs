@@ -19,7 +19,6 @@ use crate::start::session::{is_full_row_image, register_as_replica};
 /// The server's error codes for a missing privilege on a database, a table, a column and the whole server.
 const DENIED: [u16; 4] = [1044, 1142, 1143, 1227];
 
-
 /// The start of the comment on a table that the script has created.
 const OWN_OUTBOX: &str = "From tailpost init, for payloads of ";
 
@@ -225,7 +224,10 @@ impl MysqlDiscovery {
             MysqlHost::Tcp { name, port } => format!("--protocol=tcp -h {} -P {port}", quote_for_shell(name)),
             MysqlHost::Socket(path) => format!("-S {}", quote_for_shell(&path.to_string_lossy())),
         };
-        format!("{} {server} -u root -p <", if self.is_mariadb() { "mariadb" } else { "mysql" })
+        format!(
+            "{} {server} -u root -p <",
+            if self.is_mariadb() { "mariadb" } else { "mysql" }
+        )
     }
 
     fn grant_statement(&self, privileges: &str, object: &str) -> String {
@@ -253,9 +255,15 @@ fn create_outbox_statement(quoted_name: &str, max_event_bytes: &str, is_blackhol
     let (id, index, engine) = if is_blackhole {
         ("", "", "BLACKHOLE")
     } else {
-        ("\n  id BIGINT AUTO_INCREMENT PRIMARY KEY,", ",\n  INDEX (created_at)", "InnoDB")
+        (
+            "\n  id BIGINT AUTO_INCREMENT PRIMARY KEY,",
+            ",\n  INDEX (created_at)",
+            "InnoDB",
+        )
     };
-    let columns = include_str!("outbox_columns.sql").trim_end().replace("MAX_BYTES", max_event_bytes);
+    let columns = include_str!("outbox_columns.sql")
+        .trim_end()
+        .replace("MAX_BYTES", max_event_bytes);
     format!(
         "CREATE TABLE IF NOT EXISTS {quoted_name} ({id}\n{columns}{index}\n) ENGINE = {engine} DEFAULT CHARSET = utf8mb4 \
          COMMENT = '{OWN_OUTBOX}{max_event_bytes} bytes at most'"

@@ -107,7 +107,8 @@ fn define_fallback_record_key() -> ConfigKey<Option<Template>> {
 
 /// The key `envelope`, which each sink type must declare.
 fn define_envelope_key() -> ConfigKey<Envelope> {
-    let meaning = "The [format](envelopes.md) of ordinary changes, and of outbox events without `raw_payload`.";
+    let meaning =
+        "The [format](envelopes.md) of changes in captured tables, and of outbox events without `raw_payload`.";
     super::envelope::envelope_parser()
         .with_default("native")
         .with_description(meaning)
@@ -137,7 +138,7 @@ fn payload_section() -> Section<SinkPayloadSource> {
 }
 
 /// The text of the key `topic`, for the sink types that have topics.
-const TOPIC: &str = "The topic for ordinary changes, and for outbox events that have none.";
+const TOPIC: &str = "The topic for captured tables, and for outbox events that have none.";
 
 /// A parsed sink, plus the facts that other sections are checked against. The facts are available even if the sink is
 /// invalid.

@@ -133,7 +133,7 @@ pub(super) fn queue_sink_section(
         .optional()
         .named(topic)
         .with_description(
-            "The [destination](../connect/queues.md#topics) for ordinary changes, and for outbox events without a \
+            "The [destination](../connect/queues.md#topics) for captured tables, and for outbox events without a \
              topic.",
         );
     QueueKeys::section(target, topic, sizes, parts)
@@ -199,7 +199,7 @@ pub(super) fn define_dedup_id_prefix_key() -> ConfigKey<String> {
     validated_text(describe_text_format("text", "^[!-~]{0,32}$"), EXPECTED, is_prefix)
         .or_empty()
         .with_description(
-            "A prefix for the id by which the target [deduplicates](../connect/queues.md#repeats). Set it if another \
+            "A prefix for the id by which the target [deduplicates](../connect/queues.md#duplicates). Set it if another \
              sink or pipeline sends the same ids to the same place.",
         )
 }

@@ -127,8 +127,8 @@ const GROUPS: &[KeyGroup] = &[
         keys: &["url", "auth", "headers", "timeout", "refresh_interval"],
     },
     KeyGroup {
-        heading: "Database logins",
-        link: "source.md#database-logins",
+        heading: "Database authentication",
+        link: "source.md#database-authentication",
         section: "spec.source",
         keys: &["config.auth"],
     },
@@ -151,8 +151,8 @@ const GROUPS: &[KeyGroup] = &[
         ],
     },
     KeyGroup {
-        heading: "Logins",
-        link: "sinks.md#logins",
+        heading: "Authentication",
+        link: "sinks.md#authentication",
         section: "spec.sinks nats",
         keys: &["config.username", "config.password"],
     },

@@ -100,7 +100,7 @@ impl IdempotencyKey {
 
 keys! {
     struct IdempotencyKeys {
-        /// Adds a header for dropping repeats, from one field or a hash. It is left out if a field has no text.
+        /// Adds a header for deduplication, from one field or a hash. It is left out if a field has no text.
         idempotency_key: Option<IdempotencyKey> = idempotency_key_parser().optional(),
         /// The name of that header.
         idempotency_header: String = non_empty_text().with_default("idempotency-key"),
