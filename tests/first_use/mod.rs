@@ -18,3 +18,4 @@ mod setup_script;
 mod task_pages;
 mod tenants;
 mod unusual_tables;
+mod without_rows;

@@ -1,11 +1,12 @@
-//! The README's path and production.md without a superuser, and the same two files on the next database.
+//! The path of your-outbox.md beside a poller, and production.md without a superuser, and the same two files on the next database.
 
 use std::fs;
 
+use super::guide::YOUR_OUTBOX;
 use super::newcomer::{Newcomer, PASSWORD};
 use super::page::{assert_shows, snippets};
 use super::poller_records::{Shop, plain};
-use super::task_pages::README;
+
 use crate::support::mysql::Flavor;
 use crate::support::server::OwnServer;
 use crate::support::{Bed, Db, EditText, over_each};
@@ -25,22 +26,24 @@ pub(super) fn psql(user: &Newcomer) -> String {
 }
 
 /// Leaves `pipeline.yaml` and `setup.sql` in the user's directory.
-fn follow_the_readme(shop: &Shop) {
+fn follow_the_guide(shop: &Shop) {
     let Shop { user, .. } = shop;
     shop.write(1..=300);
     shop.send(1..=300, plain);
     user.bed.app().run("UPDATE outbox SET sent_at = now()");
-    let page = user.with_own_names(&README.edit("psql -d shop", &psql(user)));
-    let [.., grant, learn, learnt, run, sent, _] = snippets::<11>(&page);
-    let export = grant.lines().find(|line| line.starts_with("export")).unwrap();
+    let page = user.with_own_names(&YOUR_OUTBOX.edit("psql -d shop", &psql(user)));
+    let [_, role, init, _, grant, _, run, ..] = snippets::<15>(&page);
+    let export = init.lines().next().unwrap();
     if user.bed.db() == Db::Postgres {
         user.admin.join("app");
         let has_role = user
             .bed
             .admin()
             .text(&user.bed.fill("SELECT (to_regrole('<name>') IS NOT NULL)::text"));
-        let (_, without_role) = grant.split_once('\n').unwrap();
-        let said = user.run_in_shell(if has_role == "true" { without_role } else { &grant });
+        if has_role != "true" {
+            user.admin.run(&role);
+        }
+        let said = user.run_in_shell(&format!("{init}\n{grant}"));
         assert!(
             said.contains("-f setup.sql") && !said.contains("GRANT SELECT"),
             "{said}"
@@ -49,12 +52,18 @@ fn follow_the_readme(shop: &Shop) {
     } else {
         user.create_role();
         user.admin.run(&user.bed.fill("GRANT SELECT ON outbox TO <name>"));
-        user.run_in_shell(&grant.edit("psql", ":"));
+        user.run_in_shell(&init);
         user.run_printed_sql();
     }
-    assert_shows(&user.run_in_shell(&format!("{export}\n{learn}")), &learnt);
+    assert_shows(
+        &user.run_in_shell(&init),
+        "300 of the poller's 300 newest records come out the same ...",
+    );
     shop.write(301..=420);
-    assert_shows(&user.run_in_shell(&format!("{export}\n{run}")), &sent);
+    assert_shows(
+        &user.run_in_shell(&format!("{export}\n{run}")),
+        "0 failures, ...\n... backfill complete rows=120 ...",
+    );
     assert_eq!(user.bed.reader(&["events"]).all().len(), 420);
 }
 
@@ -92,13 +101,13 @@ fn go_to_production(user: &Newcomer, has_run: bool) {
 
 /// The administrator may not join such a role, as on Neon.
 #[test]
-fn the_readme_and_the_production_guide_work_with_a_role_from_a_services_console() {
+fn the_setup_and_production_guides_work_with_a_role_from_a_services_console() {
     let server = OwnServer::start("pg18", &[]);
     let shop = open_shop(Bed::on(Db::Postgres, &server));
     let Shop { user, .. } = &shop;
     let console = format!("CREATE ROLE <name> LOGIN REPLICATION PASSWORD '{PASSWORD}'");
     user.bed.admin().run(&user.bed.fill(&console));
-    follow_the_readme(&shop);
+    follow_the_guide(&shop);
     shop.write(421..=430);
     go_to_production(user, true);
     assert_eq!(user.bed.reader(&["events"]).all().len(), 430);
@@ -108,7 +117,7 @@ fn the_readme_and_the_production_guide_work_with_a_role_from_a_services_console(
 
 fn carry_the_files(trial: Bed, next: Bed) {
     let (trial, next) = (open_shop(trial), open_shop(next));
-    follow_the_readme(&trial);
+    follow_the_guide(&trial);
     trial.write(421..=430);
     go_to_production(&trial.user, true);
     assert_eq!(trial.user.bed.reader(&["events"]).all().len(), 430);
@@ -136,13 +145,13 @@ fn carry_the_files(trial: Bed, next: Bed) {
 }
 
 #[test]
-fn the_readmes_files_from_postgres_18_set_up_an_older_server() {
+fn the_guides_files_from_postgres_18_set_up_an_older_server() {
     let server = OwnServer::start("pg18", &[]);
     carry_the_files(Bed::on(Db::Postgres, &server), Bed::new(Db::Postgres));
 }
 
-over_each!(the_readmes_files_set_up_a_new_server: postgres, #[ignore] mysql, #[ignore] mariadb);
-fn the_readmes_files_set_up_a_new_server(db: Db) {
+over_each!(the_guides_files_set_up_a_new_server: postgres, #[ignore] mysql, #[ignore] mariadb);
+fn the_guides_files_set_up_a_new_server(db: Db) {
     let server = if db == Db::Postgres {
         OwnServer::start("pg18", &[])
     } else {

@@ -9,7 +9,7 @@ use super::newcomer::Newcomer;
 use super::page::{assert_shows, run_in_shell, snippets, with_own_names};
 use crate::support::{Bed, Db, EditText};
 
-pub(super) const README: &str = include_str!("../../README.md");
+const README: &str = include_str!("../../README.md");
 
 /// A user who has followed your-outbox.md up to the first start, with the file `orders.yaml`.
 struct Operator {
@@ -45,13 +45,31 @@ impl Operator {
 }
 
 #[test]
+fn the_readmes_file_makes_its_record_of_its_row() {
+    let user = Newcomer::without_role(Db::Postgres);
+    let [table, ..] = snippets::<15>(YOUR_OUTBOX);
+    let [_, row, file, record] = snippets(&user.with_own_names(README));
+    user.bed.app().run(&table);
+    user.bed.kafka.create_topic(&user.bed.events(), 3, &[]);
+    fs::write(user.path("pipeline.yaml"), file).unwrap();
+    let run = user.bed.fill("POSTGRES_DSN='<dsn>' tailpost run pipeline.yaml");
+    user.run_in_shell(&run);
+    user.bed.app().run(&row);
+    user.run_in_shell(&run);
+    let sent = read_single_record(&user.bed);
+    let (key, value) = sent.split_once(' ').unwrap();
+    assert_eq!(
+        format!("topic   {}\nkey     {key}\nvalue   {value}", user.bed.events()),
+        record
+    );
+}
+
+#[test]
 #[ignore = "make test-all"]
-fn the_readmes_row_gives_its_record_and_tail_and_verify_print_what_their_page_shows() {
+fn tail_and_verify_print_what_their_page_shows() {
     let operator = Operator::new();
-    let [_, _, row, record, ..] = operator.snippets::<11>(README);
     let [verify, found, tail, pending] = operator.snippets(include_str!("../../docs/operate/verify.md"));
-    operator.user.bed.app().run(&row);
-    assert_shows(&operator.run("tailpost check orders.yaml --show-values"), &record);
+    operator.user.bed.app().run(&operator.event);
     assert_shows(&operator.run(tail.lines().last().unwrap()), &pending);
     operator.run("tailpost run orders.yaml");
     for command in verify.lines() {
