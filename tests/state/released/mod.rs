@@ -19,12 +19,13 @@ struct Release(&'static str);
 
 const FIRST: Release = Release("5da28fe");
 const SECOND: Release = Release("8fd94be");
-const RELEASES: [Release; 5] = [
+const RELEASES: [Release; 6] = [
     FIRST,
     SECOND,
     Release("b4b489d"),
     Release("27e91bf"),
     Release("69aae0b"),
+    Release("7503f11"),
 ];
 
 impl Release {
@@ -122,7 +123,7 @@ impl Environment for AnySecrets {
 
 #[test]
 fn every_pipeline_file_of_earlier_releases_is_still_valid() {
-    for (release, count) in RELEASES.into_iter().zip([24, 30, 21, 34, 34]) {
+    for (release, count) in RELEASES.into_iter().zip([24, 30, 21, 34, 34, 35]) {
         assert_files_are_valid(release, count);
     }
 }

@@ -540,7 +540,12 @@ mod tests {
 
     #[test]
     fn the_notes_of_earlier_releases_have_all_their_rows() {
-        for (release, rows) in [("b4b489d", 1500), ("27e91bf", 1479), ("69aae0b", 1500)] {
+        for (release, rows) in [
+            ("b4b489d", 1500),
+            ("27e91bf", 1479),
+            ("69aae0b", 1500),
+            ("7503f11", 1500),
+        ] {
             let samples = format!("{}/tests/data/released/{release}", env!("REPOSITORY_ROOT"));
             let files = std::fs::read_dir(samples + "/stores/backfill/state/released-stores.cleanup").unwrap();
             let texts = files.map(|file| std::fs::read_to_string(file.unwrap().path()).unwrap());
