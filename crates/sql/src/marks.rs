@@ -174,7 +174,13 @@ impl TableMark {
     }
 
     pub fn has_time_without_zone(&self, table: &TableDescription) -> bool {
-        self.0.iter().any(|(at, value)| matches!(value, ColumnValue::Now(form) if table.lacks_time_zone(&TimeColumn { at: *at, form: form.clone() })))
+        self.0.iter().any(|(at, value)| match value {
+            ColumnValue::Now(form) => table.lacks_time_zone(&TimeColumn {
+                at: *at,
+                form: form.clone(),
+            }),
+            ColumnValue::Constant(_) | ColumnValue::Error => false,
+        })
     }
 
     /// The SQL condition for the rows that have this mark. It is never NULL.
