@@ -117,6 +117,14 @@ impl Load {
         self.finish()
     }
 
+    /// Ends the load after the transactions that have begun.
+    pub fn interrupt(self) -> Committed {
+        let mut allowed = self.gate.allowed.lock().unwrap();
+        *allowed = self.gate.taken.load(Ordering::Relaxed);
+        drop(allowed);
+        self.stop()
+    }
+
     /// Waits until the writers have finished.
     pub fn finish(self) -> Committed {
         let writers = self.writers.into_iter();

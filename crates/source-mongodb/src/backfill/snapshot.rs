@@ -180,7 +180,9 @@ impl Snapshot for DocumentSnapshot<'_> {
                 }
             }
         }
-        if let ReadTime::Since(time) = self.time {
+        // A transaction on several shards is visible from an earlier time than it has in the change stream. The listing
+        // has waited for each such commit, so only the log up to now has all listed documents.
+        if let ReadTime::At(time) | ReadTime::Since(time) = self.time {
             self.end = LogEnd::Oplog(self.server.query_topology().await?.end.max(time.next()));
         }
         Ok(())
