@@ -176,9 +176,13 @@ fn removing_the_where_filter_during_a_backfill_halts_until_the_backfill_starts_o
         )))
     };
     let mut relay = bed.relay(&with("{backfill: {where: seq > 100}}"));
-    relay.arm(Some("send:200"));
-    relay.start();
-    relay.wait_killed();
+    // The first commit of a start has only a position, and the second may. Before its first row, a backfill may change.
+    relay.arm(Some("after_commit:2"));
+    eventually(DEADLINE, "a commit with rows", || {
+        relay.start();
+        relay.wait_killed();
+        !bed.reader(&["events"]).all().is_empty()
+    });
     relay.arm(None);
     relay.rewrite(&with(ALL));
     relay.start();

@@ -181,7 +181,7 @@ fn events_dropped_as_duplicates_are_counted_and_warn_only_if_never_sent_before()
     assert!(second.wait_log(WARNING).contains("event_id=\"1\""));
     second.wait_published(1);
     let status = tailpost(["status", "--http", &second.http()]).stdout;
-    assert!(status.contains("deduplicated  1,"), "{status}");
+    assert!(status.contains(" 1, because the target had seen their ids"), "{status}");
     second.stop();
 
     // The remedy of the warning brings the event.
