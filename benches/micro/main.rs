@@ -140,6 +140,7 @@ fn window(criterion: &mut Criterion) {
         landmark: None,
         read_by: None,
         horizons: None,
+        compared: None,
     });
     let mut group = criterion.benchmark_group("window");
     group.throughput(Throughput::Elements(EVENTS));

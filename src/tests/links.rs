@@ -40,7 +40,13 @@ fn each_link_in_the_manual_leads_to_a_file_and_a_heading() {
     let mut broken = Vec::new();
     for page in [
         manual_pages(),
-        pages_in(&["CONTRIBUTING.md", "SECURITY.md", "examples", "pipelines"]),
+        pages_in(&[
+            "CHANGELOG.md",
+            "CONTRIBUTING.md",
+            "SECURITY.md",
+            "examples",
+            "pipelines",
+        ]),
     ]
     .concat()
     {

@@ -80,8 +80,8 @@ fn an_outbox_that_was_created_during_a_run_is_recognised_after_a_rename() {
     assert!(relay.fails().contains("`public.moved`"));
 }
 
-over_each!(a_row_in_an_outbox_that_was_replaced_before_the_checkpoint_is_reported: #[ignore] mysql, #[ignore] mariadb);
-fn a_row_in_an_outbox_that_was_replaced_before_the_checkpoint_is_reported(db: Db) {
+over_each!(a_row_in_an_outbox_that_was_replaced_before_the_checkpoint_halts: #[ignore] mysql, #[ignore] mariadb);
+fn a_row_in_an_outbox_that_was_replaced_before_the_checkpoint_halts(db: Db) {
     let bed = kept_rows::bed(db);
     bed.create_like("events2", "events");
     let mut relay = bed.relay(&pipeline(&bed, ""));
@@ -92,12 +92,7 @@ fn a_row_in_an_outbox_that_was_replaced_before_the_checkpoint_is_reported(db: Db
     bed.app().run(SHORT_LIVED_ROW);
     assert_ended(&relay.command(&["remove"], &["--yes"]), 1, ".moved`");
     let once = ["run", "--once", "--http", "off"];
-    assert_ended(&relay.command(&once, &[]), 0, ".moved` are skipped");
-    assert_ended(&relay.command(&["remove"], &[]), 0, ".moved` that were skipped");
-    bed.app().run(SHORT_LIVED_ROW);
-    bed.app().run("INSERT INTO events (id, payload) VALUES ('e2', '2')");
-    assert_ended(&relay.command(&["remove"], &["--yes"]), 1, "before the next run");
-    assert_ended(&relay.command(&once, &[]), 0, ".moved` are skipped");
+    assert_ended(&relay.command(&once, &[]), 1, ".moved` to `outbox.tables`");
     assert_ended(&relay.command(&once, &["--accept-gap"]), 0, "");
     bed.app().run(SHORT_LIVED_ROW);
     // The old table of a swap may serve as the copy for the next schema change.
@@ -190,8 +185,6 @@ fn verify_and_remove_name_the_tables_that_they_cannot_check() {
     let first = found(DEADLINE, "the first checkpoint", || revision(&relay));
     bed.app()
         .run("ALTER TABLE events2 RENAME TO moved; CREATE TABLE events2 (LIKE moved)");
-    bed.app().run(SHORT_LIVED_ROW);
-    relay.wait_not_captured(&[".moved`"]);
     bed.wait_done_to_the_end(&relay);
     // While tailpost adds a table, it cannot tell a change of the publication from its own.
     eventually(DEADLINE, "the checkpoint has the new table", || {
@@ -205,11 +198,6 @@ fn verify_and_remove_name_the_tables_that_they_cannot_check() {
         relay.log().contains("former outboxes have left the publication"),
         "{}",
         relay.log()
-    );
-    assert_ended(
-        &relay.command(&["verify"], &["--since", "5m"]),
-        3,
-        "renamed outbox `public.moved`",
     );
     assert_ended(
         &relay.command(&["verify"], &["--since", "5m"]),

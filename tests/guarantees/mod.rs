@@ -3,6 +3,7 @@
 //! README.md in this directory names the tests of each guarantee in the manual.
 
 mod chaos;
+mod comparison;
 mod crash;
 mod delivery;
 mod denied_access;

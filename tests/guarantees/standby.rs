@@ -14,11 +14,10 @@ fn a_second_instance_waits_reports_the_active_one_and_takes_over_when_it_is_kill
     let reading = bed.reader_of(&first).expect("the log is read");
     let named = match &bed {
         Bed::Postgres(bed) => format!("slot `{}` is active for pid {reading}", bed.slot),
-        // The lock's connection, not the one that reads.
+        // The lock's connection, which is older than that of a comparison.
         Bed::Mysql(bed) => {
             let connections = bed.connections_of(&first).into_iter().map(|(id, _)| id);
-            let holders: Vec<u64> = connections.filter(|id| *id != reading).collect();
-            let [holder] = holders[..] else { panic!("{holders:?}") };
+            let holder = connections.filter(|id| *id != reading).min().expect("a lock");
             format!("the source is in use by connection {holder} of the server")
         }
         Bed::Mongodb(_) => panic!("MongoDB has no lock"),

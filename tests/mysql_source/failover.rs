@@ -4,12 +4,13 @@
 use std::time::Duration;
 
 use crate::support::beds::app::{App, Door};
+use crate::support::beds::kept_rows;
 use crate::support::beds::mysql::{Gtids, MysqlBed, gtids};
 use crate::support::faults::proxy::Proxy;
 use crate::support::load::{Load, Plan};
 use crate::support::mysql::conn::Conn;
 use crate::support::mysql::{Flavor, Mysql, Script, connect, replicate};
-use crate::support::relay::Relay;
+use crate::support::relay::{COMPARE_INTERVAL, Relay};
 use crate::support::server::OwnServer;
 use crate::support::{ANY_OUTBOX, DEADLINE, Db, EditText, Event, eventually, over_each};
 
@@ -192,6 +193,34 @@ fn failover_to_a_replica_under_load_delivers_each_event_once(db: Db) {
     let mut reader = bed.reader(&["events"]);
     committed.account(reader.all()).assert_exact();
     relay.metrics().expect("/metrics answers").assert_accounted();
+}
+
+over_each!(the_comparison_of_rows_goes_on_after_a_failover_and_reports_only_a_hidden_row: mysql, #[ignore] mariadb);
+fn the_comparison_of_rows_goes_on_after_a_failover_and_reports_only_a_hidden_row(db: Db) {
+    let pair = Pair::new(db);
+    pair.bed.run(
+        "CREATE TABLE events (seq bigint AUTO_INCREMENT PRIMARY KEY, id varchar(40), aggregate_id varchar(40), payload text)",
+    );
+    let mut relay = pair.relay().env(COMPARE_INTERVAL, "100");
+    let pipeline = std::fs::read_to_string(relay.pipeline_file()).unwrap();
+    relay.rewrite(&pipeline.edit(".outbox]", ".events]"));
+    relay.start_ready();
+    let mut app = pair.bed.door.open().unwrap();
+    (0..200).for_each(|batch| kept_rows::insert(&mut app, batch * 10..batch * 10 + 10));
+    pair.wait_replicated();
+    pair.primary_server.kill();
+    pair.promote();
+    let mut app = pair.app_of_replica();
+    (200..400).for_each(|batch| kept_rows::insert(&mut app, batch * 10..batch * 10 + 10));
+    pair.wait_saved_to_the_end_of_the_replica(&relay);
+    relay.wait_ready();
+    let hide = format!(
+        "SET sql_log_bin = 0; INSERT INTO {}.events (id) VALUES ('hidden')",
+        pair.bed.name
+    );
+    pair.replica_admin().run(&hide).unwrap();
+    relay.wait_not_captured(&["the log lacks 1 row that"]);
+    kept_rows::account(4000, pair.bed.reader(&["events"]).all()).assert_exact();
 }
 
 over_each!(a_partly_published_transaction_resumes_on_the_promoted_replica: #[ignore] mariadb, #[ignore] mysql);

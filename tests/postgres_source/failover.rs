@@ -11,7 +11,7 @@ use serde_json::Value;
 use crate::support::cli::tailpost;
 use crate::support::faults::proxy::Proxy;
 use crate::support::postgres::connect;
-use crate::support::relay::Relay;
+use crate::support::relay::{COMPARE_INTERVAL, Relay};
 use crate::support::server::{OwnServer, Postgres};
 use crate::support::{DEADLINE, EditText, Emit, OUTBOX, TestBed, eventually, found, variable};
 
@@ -223,6 +223,36 @@ fn a_promotion_under_load_with_a_synchronised_slot_delivers_each_event_once() {
         relay.wait_halted(&["timeline 1, older than", "on timeline 2"]);
     }
     reader.exactly(expected.len() + 1);
+}
+
+#[test]
+#[ignore = "make test-all"]
+fn the_comparison_of_rows_goes_on_after_a_promotion_and_reports_only_a_hidden_row() {
+    const INSERT: &str = "INSERT INTO events (aggregate_id, payload) VALUES ('k', '1')";
+    let pair = Pair::in_step();
+    let bed = &pair.bed;
+    bed.run("CREATE TABLE events (id bigserial PRIMARY KEY, aggregate_id text, payload text)");
+    let pipeline = pair.pipeline().edit("prefixes: [outbox]", "tables: [public.events]");
+    let mut relay = bed.relay(&pipeline).env(COMPARE_INTERVAL, "100");
+    relay.start_ready();
+    pair.relay_what_the_standby_has();
+    pair.wait_in_step();
+    let mut old = bed.app();
+    let writer = thread::spawn(move || while old.batch_execute(INSERT).is_ok() {});
+    relay.wait_published(500);
+    let mut app = pair.fail_over();
+    writer.join().unwrap();
+    (0..200).for_each(|_| app.batch_execute(INSERT).unwrap());
+    let rows: i64 = app.query_one("SELECT count(*) FROM events", &[]).unwrap().get(0);
+    bed.reader(&["events"]).exactly(rows as usize);
+    relay.wait_ready();
+    let hide = format!(
+        "ALTER PUBLICATION <publication> DROP TABLE events; {INSERT}; ALTER PUBLICATION <publication> ADD TABLE events"
+    );
+    connect(&pair.other().admin_url)
+        .batch_execute(&bed.fill(&hide))
+        .unwrap();
+    relay.wait_halted(&["the log lacks 1 row of"]);
 }
 
 #[test]

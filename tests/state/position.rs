@@ -93,6 +93,7 @@ fn at(base: u64) -> Position {
         landmark: None,
         read_by: None,
         horizons: None,
+        compared: None,
     })
 }
 

@@ -127,7 +127,9 @@ pub(crate) async fn send_rows_then_log_position(
         decided.confirm_after_stream_start(rows, pipeline).await?;
         diverted.log.source_status.record_refill_start();
         let (horizon, keys) = decided.next;
-        diverted.log.batches.restart_horizons_after_gap(horizon, keys);
+        if !decided.before.has_whole_log {
+            diverted.log.batches.restart_horizons_after_gap(horizon, keys);
+        }
     }
     let refill = diverted.position.refill.clone();
     let refill = refill.and_then(|before| plan.to_refill_plan(before));

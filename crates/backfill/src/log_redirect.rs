@@ -77,26 +77,27 @@ impl BackfillRedirect for BackfillRedirectRequest {
         let old_rows =
             ExistingRowsDecision::new(&self.plan, log.batches.last_sent_position(), recovery, is_past_backfill);
         let mut next = old_rows.next_backfill_scope().cloned().map(Arc::new);
-        let position = match old_rows.resumed {
-            // The refill includes the rows of a backfill that has begun or is due.
-            _ if self.refill.is_some() => {
-                next = None;
+        let position = match (self.refill.as_deref(), old_rows.resumed) {
+            (Some(decided), _) => {
+                // After lost log, the refill includes the rows of a backfill that has begun or is due.
+                next.take_if(|_| !decided.before.has_whole_log);
+                let selected = next.as_ref().map(|next| next.earlier.clone());
                 BackfillPosition {
-                    refill: self.refill.as_ref().map(|decided| decided.before.clone()),
+                    refill: Some(decided.before.clone()),
                     scope: Some(Arc::new(BackfillScope {
-                        selected: self.plan.source.selection_patterns(),
+                        selected: selected.unwrap_or_else(|| self.plan.source.selection_patterns()),
                         earlier: Scope::default(),
                     })),
-                    ..BackfillPosition::before_first_row(start.clone())
+                    ..BackfillPosition::before_first_row(decided.note_in(start.clone()))
                 }
             }
             // The start may differ from the saved position after a failover or an accepted gap.
-            Some(saved) => BackfillPosition {
+            (None, Some(saved)) => BackfillPosition {
                 log: start.clone(),
                 ..saved
             },
-            None if next.is_none() => return false,
-            None => BackfillPosition {
+            (None, None) if next.is_none() => return false,
+            (None, None) => BackfillPosition {
                 scope: next.take(),
                 ..BackfillPosition::before_first_row(start.clone())
             },

@@ -7,7 +7,9 @@ use std::time::Duration;
 use jiff::Timestamp;
 use tailpost_core::batch::LogBatch;
 use tailpost_core::event::{Change, ChangeEvent, SelectedAs};
-use tailpost_core::position::{BackfillPosition, BackfilledRow, EventPosition, Position, RowIdentity, TableCursor};
+use tailpost_core::position::{
+    BackfillPosition, BackfilledRow, EventPosition, Position, RowIdentity, RowsBeforeGap, TableCursor,
+};
 use tailpost_core::report::{Failure, RecoveryAction};
 use tailpost_source::backfill_plan::BackfillPlan;
 use tailpost_source::progress::preparation::note_work;
@@ -192,7 +194,12 @@ impl<'a> RowSender<'a> {
 
     /// False for a row that the log brings afterwards.
     pub fn wants(&self, identity: RowIdentity) -> Result<bool, TableError> {
-        Ok(!self.inserted.contains(identity)?
+        Ok(self
+            .position
+            .refill
+            .as_ref()
+            .is_some_and(RowsBeforeGap::includes_rows_of_log)
+            || !self.inserted.contains(identity)?
             || self.replay.is_some_and(|replay| replay.note_unpublished_row(identity)))
     }
 

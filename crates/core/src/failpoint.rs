@@ -21,6 +21,12 @@ pub fn hit(_point: &str) {}
 #[cfg(feature = "failpoints")]
 pub use armed::hit;
 
+/// The interval that a test has set in milliseconds in this environment variable. Always `None` in a release.
+pub fn shortened_interval(variable: &str) -> Option<std::time::Duration> {
+    let millis = std::env::var(variable).ok().filter(|_| cfg!(feature = "failpoints"))?;
+    millis.parse().ok().map(std::time::Duration::from_millis)
+}
+
 #[cfg(feature = "failpoints")]
 mod armed {
     use std::sync::LazyLock;

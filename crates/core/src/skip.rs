@@ -91,6 +91,8 @@ pub enum SkipReason {
     UnknownEvent,
     /// A row in the binlog that its transaction rolled back.
     RolledBack,
+    /// An old row of a restored dump, which an operator has chosen to skip.
+    Restored,
     /// A change that a `filter` processor dropped.
     Filtered,
     /// An event that could not be decoded or lacks required data, and whose error policy is `skip`.
@@ -129,6 +131,7 @@ impl SkipReason {
             Self::StatementForm => "statement_form",
             Self::UnknownEvent => "unknown_event",
             Self::RolledBack => "rolled_back",
+            Self::Restored => "restored",
             Self::Filtered => "filtered",
             Self::Invalid => "invalid",
             Self::Unroutable => "unroutable",

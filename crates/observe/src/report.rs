@@ -554,6 +554,7 @@ pub(super) mod tests {
             landmark: None,
             read_by: None,
             horizons: None,
+            compared: None,
         })
     }
 

@@ -202,10 +202,6 @@ impl StreamAssembler {
         collection: &str,
         event: &RawDocument,
     ) -> Result<Option<StreamEnd>, MongodbError> {
-        if operation == "create" {
-            self.renamed_outboxes.note_existing_table(collection);
-            return Ok(None);
-        }
         let is_outbox = self.is_outbox(collection);
         if is_outbox && !self.report.report_reset_if_dev(&format!("`{collection}` is gone")) {
             tracing::warn!(collection, operation, "an outbox was dropped or renamed");

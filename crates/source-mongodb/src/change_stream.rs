@@ -104,7 +104,7 @@ pub(crate) fn outbox_stages<'p>(patterns: impl Iterator<Item = &'p str>, with_up
         doc! {"$regex": format!("^{}$", String::from_iter(parts))}
     };
     let updates = if with_updates { &["update", "replace"][..] } else { &[] };
-    let operations = [&["insert", "create", "drop", "rename"][..], updates].concat();
+    let operations = [&["insert", "drop", "rename"][..], updates].concat();
     let mut wanted = vec![doc! {"operationType": "invalidate"}];
     for (database, collection) in patterns.filter_map(|pattern| pattern.split_once('.')) {
         let (database, collection) = (name(database), name(collection));
@@ -118,7 +118,7 @@ pub(crate) fn outbox_stages<'p>(patterns: impl Iterator<Item = &'p str>, with_up
 
 impl MongodbServer {
     /// Opens a stream on one database or on all. A stream on a collection would end when that collection is dropped.
-    /// Only a stream that `is_expanded` has the operation `create`, and the UUID of each event's collection.
+    /// Only a stream that `is_expanded` has the UUID of each event's collection.
     async fn watch(
         &self,
         database: Option<&str>,

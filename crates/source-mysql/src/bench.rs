@@ -43,6 +43,7 @@ pub fn decode_binlog_events(
         tables: None,
         read_by: None,
         horizons: None,
+        compared: None,
     };
     let options = AssemblerOptions {
         max_message_bytes: config.max_message_bytes,

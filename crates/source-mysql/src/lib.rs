@@ -30,6 +30,7 @@ use start::ownership::{ApprovedBinlogStart, BinlogOwnershipCheck};
 use start::session::MysqlConnection;
 use stream::semi_sync::SemiSyncWaitPoint;
 use stream::{BinlogStream, BinlogStreamOptions};
+use table_access::StreamedServer;
 use tailpost_config as config;
 use tailpost_core::position::Position;
 use tailpost_core::row::NameCase;
@@ -42,6 +43,7 @@ use tailpost_source::{
     LogChannel, PipelineIdentity, RecoveryOverride, SourceError, SourceOptions, TableCoverageReport,
     checkpoint_to_source_position,
 };
+use tailpost_sql::comparison::{ComparisonStart, RowComparison};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
@@ -79,7 +81,20 @@ impl BinlogReader {
         } = session;
         self.report.report_coverage_changes(&log.source_status, comparison);
         let start = Position::Mysql(Box::new(position.clone().rewind_to_safe_start_offset()));
-        let is_diverted = log.begin_stream_or_divert_to_backfill(&start, recovery);
+        let beginning = ComparisonStart {
+            identity: &self.identity,
+            database: Arc::new(StreamedServer {
+                config: Arc::clone(&self.config),
+                endpoint: endpoint.clone(),
+            }),
+            report: &self.report,
+            name_case: facts.variables.name_case(),
+            requested: self.options.recovery,
+            recovery,
+            log_end: log_end.log_coordinates(),
+            moments: Vec::new(),
+        };
+        let (comparison, is_diverted) = RowComparison::begin_stream(start, beginning, log)?;
         if recovery == RecoveryOverride::AcceptGap {
             self.accepted.0.get_or_init(|| log_end.clone());
         }
@@ -120,6 +135,8 @@ impl BinlogReader {
         );
         renamed_outboxes.policy = RenamedRowPolicy::new(&self.identity, is_diverted);
         assembler.renamed_outboxes = renamed_outboxes;
+        // The pipeline reads the binlog again that it reads beside a backfill.
+        assembler.reports_moments = comparison.is_active() || is_diverted && !self.identity.is_temporary_reader();
         let awaits_gtids = assembler.uses_file_position() && facts.flavor == Flavor::Mysql && gtid_switch.is_none();
         assembler.schedule_switch_to_gtids(gtid_switch);
         if let Some(seeds) = seeds {
@@ -138,7 +155,7 @@ impl BinlogReader {
         }
         let stop_monitor = CancellationToken::new();
         let watching = AbortOnDropHandle::new(self.spawn_monitor(monitor, &options, log, stop_monitor.clone()));
-        let stream = BinlogStream::new(started, assembler, &options);
+        let stream = BinlogStream::new(started, assembler, comparison, &options);
         let result = Box::pin(stream.run(log, watched, &options)).await;
         stop_monitor.cancel();
         // The end of the process cancels the task.
@@ -155,7 +172,7 @@ impl BinlogReader {
         match result {
             Ok(_) => Ok(()),
             Err(error) => Err(Box::pin(start::binlog_mismatch::replace_error_if_binlog_was_reset(
-                error,
+                error.into_own()?,
                 &options.endpoint,
                 saved,
             ))
@@ -278,7 +295,8 @@ impl BinlogReader {
                 identity.apply_delete_unpublished_setting_if_new(&approved_start),
             ))
             .await?;
-        let has_gap = connection.gap.is_some();
+        let compared = connection.position.compared.as_ref();
+        let has_gap = connection.gap.is_some() || compared.is_some_and(|compared| compared.has_gap());
         let mut renamed_outboxes = RenamedOutboxes::resume(identity, &approved_start, has_gap, NameCase::Insensitive);
         let left_out;
         (connection.position.read_by, left_out) =

@@ -230,6 +230,7 @@ mod tests {
             landmark: None,
             read_by: None,
             horizons: None,
+            compared: None,
         }
     }
 

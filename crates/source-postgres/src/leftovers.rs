@@ -99,7 +99,7 @@ pub(crate) async fn has_publication_changed(
     let coverage = PublicationCoverage::read(&server.control, config, &selector).await?;
     let revision = saved.file.slot.as_ref().and_then(|slot| slot.revision);
     Ok(coverage
-        .missed_rows_warning(revision, Some(&saved.file.selected))
+        .describe_risk(revision, Some(&saved.file.selected), true)
         .is_some())
 }
 
@@ -341,7 +341,7 @@ impl LeftoverRemovalPlanner<'_> {
         };
         let revision = read_by.file.slot.as_ref().and_then(|slot| slot.revision);
         let narrowed = self.evidence.describe_deselected_patterns();
-        Ok(narrowed.or_else(|| coverage.missed_rows_warning(revision, Some(&read_by.file.selected))))
+        Ok(narrowed.or_else(|| coverage.describe_risk(revision, Some(&read_by.file.selected), true)))
     }
 
     fn outbox_oids_from_checkpoint(&self) -> Vec<u32> {

@@ -32,6 +32,7 @@ pub use adapter::{PostgresSource, inherit_last_event_end_lsn};
 use assemble::PgoutputAssembler;
 pub use error::PostgresError;
 pub use monitor::replay_slot::ReplaySlot;
+use monitor::table_watch::CatalogMoments;
 use monitor::{PostgresMonitor, PostgresObservation, StreamState};
 pub use publication::temporary::TemporaryPublication;
 pub use slot::{Slot, create_temporary_publication};
@@ -39,9 +40,11 @@ use start::session::{PostgresConnection, StreamStart};
 use stream::{WalStream, WalStreamOptions};
 use tailpost_config as config;
 use tailpost_core::position::Position;
+use tailpost_core::row::NameCase;
 use tailpost_source::select::ChangeSelector;
 use tailpost_source::table_coverage::renamed_outboxes::RenamedRowPolicy;
 use tailpost_source::{LogChannel, PipelineIdentity, SourceError, SourceOptions, TableCoverageReport};
+use tailpost_sql::comparison::{ComparisonStart, RowComparison};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
@@ -83,6 +86,8 @@ impl SlotReader {
             recovery,
             gap,
             left_out,
+            moments,
+            seen,
             is_against_start,
             facts,
         } = start;
@@ -103,7 +108,26 @@ impl SlotReader {
             log.source_status.record_accepted_gap();
         }
         log.source_status.set_starting();
-        let is_diverted = log.begin_stream_or_divert_to_backfill(&Position::Postgres(position.clone()), recovery);
+        let beginning = ComparisonStart {
+            identity: &self.identity,
+            database: Arc::new(starter.clone()),
+            report: &self.report,
+            name_case: NameCase::Sensitive,
+            requested: self.options.recovery,
+            recovery,
+            log_end: log_end.into(),
+            moments,
+        };
+        let (comparison, is_diverted) =
+            match RowComparison::begin_stream(Position::Postgres(position.clone()), beginning, log) {
+                Ok(begun) => begun,
+                Err(gap) => {
+                    // Free the slot now, because a refill takes it at once.
+                    link.close().await;
+                    return Err(gap.into());
+                }
+            };
+        let (moments, catalog_checked) = (CatalogMoments::default(), starter.server.log_end);
         let horizons = log.batches.horizon_watch();
         if self.options.once {
             // The stream may end before the monitor's first report.
@@ -120,10 +144,8 @@ impl SlotReader {
             selector: selector.clone(),
             source_status: log.source_status.clone(),
             report: self.report.clone(),
-            revision: position
-                .read_by
-                .as_ref()
-                .and_then(|read_by| read_by.file.slot.as_ref()?.revision),
+            seen,
+            moments: moments.clone(),
             stream,
             horizons,
             progress_timeout: self.options.progress_timeout,
@@ -147,9 +169,11 @@ impl SlotReader {
             .with_database_facts(facts);
         assembler.renamed_row_policy = RenamedRowPolicy::new(&self.identity, is_diverted);
         assembler.catch_up = self.report.dev_catch_up().filter(|_| !is_diverted);
+        assembler.catalog_checked = comparison.is_active().then_some(catalog_checked);
         let stream = WalStream::new(link, assembler, lookups, state, self.config.max_message_bytes);
+        let stream = stream.with_comparison(comparison, moments);
         let stream = stream.with_warning_for_events_before(is_against_start.then_some(log_end));
-        let result = stream.run(log, observed, &options).await;
+        let result = Box::pin(stream.run(log, observed, &options)).await;
         stop_monitor.cancel();
         // The end of the process cancels the task.
         if let Err(error) = watching.await
@@ -157,7 +181,7 @@ impl SlotReader {
         {
             tracing::error!(error = %error, "the task that monitors the PostgreSQL server failed");
         }
-        Ok(result.map(drop)?)
+        result.map(drop)
     }
 
     async fn run(self, log: &mut LogChannel) -> Result<(), SourceError> {

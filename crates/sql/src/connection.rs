@@ -162,6 +162,11 @@ pub trait SqlConnection: Send {
         Ok(Vec::new())
     }
 
+    /// The selected tables whose new rows do not reach the log at present, or only with a copy that is still due.
+    async fn list_tables_outside_log(&mut self) -> Result<Vec<String>, SourceError> {
+        Ok(Vec::new())
+    }
+
     /// Fails if a snapshot cannot be placed in the server's log.
     fn require_snapshot_support(&self) -> Result<(), TableError> {
         Ok(())

@@ -5,6 +5,7 @@
 mod backfill;
 pub mod bytea;
 mod cheap_queries;
+pub mod comparison;
 mod connection;
 mod explain;
 mod marks;

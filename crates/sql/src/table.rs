@@ -19,6 +19,8 @@ pub struct TableDescription {
     pub dialect: SqlDialect,
     /// The name as `schema.table`.
     pub name: Arc<str>,
+    /// PostgreSQL's OID of the table.
+    pub id: Option<u32>,
     /// The name, quoted for SQL.
     pub quoted: String,
     /// The names of the table's partitions, under which the log may have its rows.
@@ -54,6 +56,8 @@ pub struct CatalogColumn {
     pub is_widened: bool,
     /// Whether MySQL's `ON UPDATE` sets the column.
     pub follows_updates: bool,
+    /// Whether a whole, sorted index begins with the column.
+    pub is_indexed: bool,
     /// The expression that fills the column if an INSERT leaves it out.
     pub default: Option<String>,
 }

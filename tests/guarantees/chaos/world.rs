@@ -18,6 +18,7 @@ use super::workload::Workload;
 use crate::support::beds::any::LogEnd;
 use crate::support::faults::proxy::Proxy;
 use crate::support::kafka::positions::Positions;
+use crate::support::relay::COMPARE_INTERVAL;
 use crate::support::relay::Relay;
 use crate::support::server::OwnServer;
 use crate::support::{Bed, DEADLINE, Db, EditText, eventually};
@@ -112,7 +113,10 @@ impl World {
             .edit(&direct, &database_link.address())
             .edit(&bed.kafka.brokers, &link_addresses(&brokers));
         let instances = (0..if mode.is_shared() { 2 } else { 1 }).map(|at| {
-            let mut relay = bed.relay(&pipeline).env("TAILPOST_LOG", "info,tailpost::relay=debug");
+            let mut relay = bed
+                .relay(&pipeline)
+                .env(COMPARE_INTERVAL, "2000")
+                .env("TAILPOST_LOG", "info,tailpost::relay=debug");
             // Errors caused by a full disk.
             relay.expect_error("the checkpoint cannot be saved");
             relay.expect_error(NO_SPACE);

@@ -1,12 +1,14 @@
-//! A publication that is changed and put back leaves no trace in the log, so tailpost tells of it.
+//! A publication that is changed and put back leaves no trace in the log. An outbox is then compared, and a captured table
+//! gets a warning.
 
 use super::{as_admin, assert_arrived, for_table, insert, make_table, with_publication};
+use crate::support::beds::any::ordinary_tables;
 use crate::support::{Bed, DEADLINE, Db, EditText, eventually};
 
 const RISK: &str = "so events may be missing";
 
 #[test]
-fn a_reverted_publication_change_warns_once_and_a_replay_sends_the_missed_rows() {
+fn a_reverted_publication_change_halts_and_a_refill_sends_the_missed_rows() {
     let bed = Bed::new(Db::Postgres);
     make_table(&bed);
     as_admin(
@@ -30,19 +32,17 @@ fn a_reverted_publication_change_warns_once_and_a_replay_sends_the_missed_rows()
         insert(&bed, number);
         as_admin(&bed, &format!("ALTER PUBLICATION {publication} {back}"));
         relay.rewrite(&bed.fill(&with_publication(&for_table(), publication)));
-        relay.checked(0, &[RISK]);
-        for warnings in [1, 0] {
-            relay.run_once();
-            assert_eq!(relay.count_log(RISK), warnings, "{away}");
-        }
+        relay.start_with(&["--once"]);
+        relay.wait_halted(&["the log lacks 1 row of `public.outbox`"]);
+        relay.start_with(&["--once", "--refill"]);
+        assert_eq!(relay.wait_exit(DEADLINE), 0, "{}", relay.log());
+        relay.run_once();
     }
-    let replayed = relay.command(&["replay"], &["--from", "rows", "--since", "1h"]);
-    assert_eq!(replayed.code, 0, "{replayed:?}");
     assert_arrived(&bed, 1..=3);
 }
 
 #[test]
-fn a_table_readded_to_the_publication_is_reported_but_an_auto_added_table_is_not() {
+fn a_table_readded_to_the_publication_halts_but_an_auto_added_table_does_not() {
     let bed = Bed::new(Db::Postgres);
     make_table(&bed);
     let mut relay = bed.relay(&for_table().edit(".outbox]", ".outbox*]"));
@@ -59,37 +59,36 @@ fn a_table_readded_to_the_publication_is_reported_but_an_auto_added_table_is_not
     });
     relay.stop();
     relay.start_ready();
-    assert_eq!(relay.count_lines(|line| line.contains(RISK)), 0);
     as_admin(
         &bed,
         "ALTER PUBLICATION <publication> DROP TABLE outbox; INSERT INTO outbox VALUES (2, '2'); \
          ALTER PUBLICATION <publication> ADD TABLE outbox",
     );
-    assert!(relay.wait_log(RISK).contains("outbox"));
+    relay.wait_halted(&["the log lacks 1 row of `public.outbox`"]);
 }
 
 #[test]
 fn check_reports_a_changed_publication_option_even_if_a_table_was_added_too() {
     let bed = Bed::new(Db::Postgres);
     make_table(&bed);
-    let mut relay = bed.relay(&for_table());
+    let mut relay = bed.relay(&ordinary_tables("public.outbox"));
     relay.run_once();
     as_admin(
         &bed,
         "CREATE TABLE other (); ALTER PUBLICATION <publication> ADD TABLE other; \
-         ALTER PUBLICATION <publication> SET (publish = 'insert')",
+         ALTER PUBLICATION <publication> SET (publish = 'insert, update, delete, truncate')",
     );
     relay.checked(0, &[RISK]);
 }
 
 #[test]
-fn a_recreated_outbox_table_warns_unless_it_joined_the_publication_in_the_same_transaction() {
+fn a_recreated_captured_table_warns_unless_it_joined_the_publication_in_the_same_transaction() {
     let bed = Bed::new(Db::Postgres);
     make_table(&bed);
-    let mut relay = bed.relay(&for_table());
+    let mut relay = bed.relay(&ordinary_tables("public.outbox"));
     relay.run_once();
     for (old, between, warnings) in [("first", "", 0), ("second", "COMMIT; BEGIN;", 1)] {
-        let swap = format!("ALTER TABLE outbox RENAME TO {old}; CREATE TABLE outbox (LIKE {old})");
+        let swap = format!("ALTER TABLE outbox RENAME TO {old}; CREATE TABLE outbox (LIKE {old} INCLUDING ALL)");
         as_admin(
             &bed,
             &format!("BEGIN; {swap}; {between} ALTER PUBLICATION <publication> ADD TABLE outbox; COMMIT"),

@@ -104,8 +104,8 @@ fn accept_gap_releases_a_renamed_outbox_for_good(db: Db) {
     assert_eq!(bed.values(2), ["1", "2"]);
 }
 
-over_each!(an_archived_or_replaced_outbox_halts_nothing: postgres, mysql, #[ignore] mariadb, mongodb);
-fn an_archived_or_replaced_outbox_halts_nothing(db: Db) {
+over_each!(an_archived_or_replaced_outbox_halts_only_at_a_late_row: postgres, mysql, #[ignore] mariadb, mongodb);
+fn an_archived_or_replaced_outbox_halts_only_at_a_late_row(db: Db) {
     let bed = Bed::new(db);
     let mut relay = started(&bed);
     rename(&bed, "outbox", "moved");
@@ -114,8 +114,12 @@ fn an_archived_or_replaced_outbox_halts_nothing(db: Db) {
     write(&bed, "outbox", 2);
     rename(&bed, "outbox", "moved");
     create_outbox(&bed, "moved");
-    write(&bed, "moved", 9);
-    relay.wait_not_captured(&[".moved` are skipped"]);
     write(&bed, "outbox", 3);
     assert_eq!(bed.values(3), ["1", "2", "3"]);
+    write(&bed, "moved", 4);
+    write(&bed, "outbox", 5);
+    relay.wait_halted(&[HALT]);
+    relay.rewrite(&bed.fill(&pipeline(&bed, "<schema>.outbox, <schema>.moved")));
+    relay.run_once();
+    assert_eq!(bed.values(5), ["1", "2", "3", "4", "5"]);
 }

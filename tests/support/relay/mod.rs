@@ -25,10 +25,14 @@ use super::http::{self, Answer};
 use super::{DEADLINE, eventually, found, reaches};
 
 const FAILPOINT: &str = "TAILPOST_FAILPOINT";
+/// The variable with the milliseconds between two comparisons of the outboxes with the log. Only a build for tests reads it.
+pub const COMPARE_INTERVAL: &str = "TAILPOST_TEST_COMPARE_MS";
 
 /// A relay with one pipeline file and one state directory. A run lasts from a start of its process to the exit, and
 /// there can be many runs. The process is killed at the end.
 pub struct Relay {
+    /// The binary of the next run.
+    pub program: OsString,
     pipeline: String,
     folder: Arc<TempDir>,
     arguments: Vec<OsString>,
@@ -65,6 +69,7 @@ impl Relay {
         let folder = Arc::new(tempfile::tempdir().expect("a directory"));
         fs::write(folder.path().join("pipeline.yaml"), with_tested_producer(text)).expect("write the pipeline file");
         Self {
+            program: program(),
             pipeline: pipeline.to_owned(),
             folder,
             arguments: Vec::new(),
@@ -84,6 +89,7 @@ impl Relay {
     /// A second relay with the same pipeline file and state directory, not started yet.
     pub fn twin(&self) -> Self {
         Self {
+            program: self.program.clone(),
             pipeline: self.pipeline.clone(),
             folder: Arc::clone(&self.folder),
             arguments: self.arguments.clone(),
@@ -202,7 +208,7 @@ impl Relay {
     pub fn start_with(&mut self, arguments: &[&str]) {
         assert!(self.child.is_none(), "it runs already");
         self.run = self.log.lock().unwrap().len();
-        let mut child = Command::new(program())
+        let mut child = Command::new(&self.program)
             .arg("run")
             .arg(self.folder.path().join("pipeline.yaml"))
             .arg("--state-dir")
@@ -617,7 +623,11 @@ impl Relay {
     pub fn wait_halted(&mut self, texts: &[&str]) -> String {
         let code = self.wait_exit(DEADLINE);
         let log = self.log();
-        let errors: Vec<&str> = log.lines().filter(|line| is_error(line)).collect();
+        let errors = log.lines().filter(|line| is_error(line));
+        // The look at the catalog may see the halt's cause first.
+        let (warnings, errors): (Vec<&str>, Vec<&str>) =
+            errors.partition(|line| line.contains("not captured: ") && !line.contains("pipeline failed"));
+        self.expected_errors.extend(warnings.into_iter().map(str::to_owned));
         assert!(code == 1 && errors.len() == 1, "it ended with {code} and\n{log}");
         for text in texts {
             assert!(errors[0].contains(text), "`{text}` is not in\n{}", errors[0]);

@@ -12,14 +12,16 @@ pub(crate) mod preflight;
 pub mod risks;
 pub mod survey;
 
+use std::sync::Arc;
+
 use decision::{GapFacts, RefillDecision};
 use survey::{PipelinePast, RefillSurvey};
 use tailpost_config::Pipeline;
-use tailpost_core::position::{HighestKeys, Horizon, Position, RecoveryFlag, RowsBeforeGap};
+use tailpost_core::position::{HighestKeys, Horizon, LogCoordinates, Position, RecoveryFlag, RowsBeforeGap};
 use tailpost_core::report::plural::count_of;
 use tailpost_core::report::{Diagnosis, Failure, RecoveryAction, diagnosis, log_failure};
 use tailpost_source::error::{GapKind, RemedyKind};
-use tailpost_source::{PipelineIdentity, SourceError, TableError};
+use tailpost_source::{PipelineIdentity, RecoveryOverride, SourceError, TableError};
 
 use crate::Rows;
 
@@ -52,8 +54,10 @@ pub struct DecidedRefill {
     pub(crate) before: RowsBeforeGap,
     /// The horizon and the keys with which the log goes on.
     pub(crate) next: (Option<Horizon>, HighestKeys),
-    /// See [`RecoveryOverride::Refill`](tailpost_source::RecoveryOverride::Refill).
-    pub reads_rest_of_log: bool,
+    log_end: Option<LogCoordinates>,
+    gap_kind: Option<GapKind>,
+    /// See [`RecoveryOverride::Refill`].
+    reads_rest_of_log: bool,
     /// [`respond_to_halt`] gets this value if the source halts again before it goes on with the log.
     pub before_next_halt: BeforeHalt,
     /// The checkpoint, if the decision holds only as long as no key has two rows.
@@ -61,6 +65,29 @@ pub struct DecidedRefill {
 }
 
 impl DecidedRefill {
+    /// How the next connection passes the gap. If the server has kept its log, that connection starts as any other.
+    pub fn recovery(&self, requested: RecoveryOverride) -> RecoveryOverride {
+        if self.before.has_whole_log {
+            return requested;
+        }
+        RecoveryOverride::Refill {
+            reads_rest_of_log: self.reads_rest_of_log,
+        }
+    }
+
+    /// Records in the stream's start position that this refill sends the rows that the log did not bring.
+    pub(crate) fn note_in(&self, mut start: Position) -> Position {
+        let Some(mut compared) = start.compared_outboxes().cloned().filter(|_| self.before.has_whole_log) else {
+            return start;
+        };
+        Arc::make_mut(&mut compared).note_refill(&self.before, self.log_end);
+        start.set_compared_outboxes(Some(compared));
+        if let (Some(read_by), false) = (start.reader_identity_mut(), self.before.has_only_new_tables()) {
+            Arc::make_mut(read_by).history.refilled_us = Some(jiff::Timestamp::now().as_microsecond());
+        }
+        start
+    }
+
     /// The application has gone on writing between the decision and the log's new position.
     pub(crate) async fn confirm_after_stream_start(
         &self,
@@ -71,7 +98,10 @@ impl DecidedRefill {
             rows,
             pipeline,
             saved: self.checkpoint_for_second_look.as_ref(),
-            gap_kind: Some(GapKind::LostLog),
+            gap_kind: self
+                .gap_kind
+                .filter(|kind| *kind == GapKind::MissedRows)
+                .or(Some(GapKind::LostLog)),
         };
         if past.saved.is_some() && !past.survey_gap().await?.risks(past).is_empty() {
             return Err(TableError::RefillOutdated.into());
@@ -114,12 +144,16 @@ pub async fn respond_to_halt(
     if decision == RefillDecision::WaitForOperator {
         return GapResponse::Fail(offer_refill(identity, error, &survey, &risks));
     }
-    tracing::warn!(
-        gap = error.diagnosis().cause(),
-        "the log has a gap, so a refill sends {}. Some events will be redelivered. tailpost cannot know whether \
-         somebody has deleted or changed rows of the gap",
-        survey.describe_count()
-    );
+    if survey.before.has_only_new_tables() {
+        tracing::info!("a new table has rows that the log lacks, so a refill sends them first");
+    } else {
+        tracing::warn!(
+            gap = error.diagnosis().cause(),
+            "the log has a gap, so a refill sends {}. Some events will be redelivered. tailpost cannot know whether \
+             somebody has deleted or changed rows of the gap",
+            survey.describe_count()
+        );
+    }
     for risk in risks {
         tracing::warn!("the operator has asked for this refill, although {risk}");
     }
@@ -138,6 +172,8 @@ pub async fn respond_to_halt(
     let (horizon, keys) = survey.next;
     GapResponse::Refill(Box::new(DecidedRefill {
         before: survey.before,
+        log_end: survey.log_end,
+        gap_kind,
         next: (horizon.filter(|_| !reads_rest_of_log), keys),
         reads_rest_of_log,
         before_next_halt: if is_cautious {
@@ -159,9 +195,9 @@ fn gather_facts(
         before,
         is_same_log: past.gap_kind == Some(GapKind::LostLog),
         is_flag_used: identity.used_flag().is_some(),
-        may_run_unattended: past.pipeline.refill,
+        may_run_unattended: past.pipeline.refill || survey.before.has_only_new_tables(),
         risks: survey.risks(past),
-        sends_whole_outbox: survey.outboxes.iter().any(|rows| rows.are_all),
+        sends_whole_outbox: !past.has_whole_log() && survey.outboxes.iter().any(|rows| rows.are_all),
         has_unordered_outbox: survey.outboxes.iter().any(|rows| !rows.traits.has_known_order),
         hides_deleted_rows: survey.hides_deleted_rows,
     }

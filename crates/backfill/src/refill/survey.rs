@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use tailpost_config::Pipeline;
-use tailpost_core::position::{HighestKeys, Horizon, Position, RowsBeforeGap};
+use tailpost_core::position::{HighestKeys, Horizon, LogCoordinates, Position, RowsBeforeGap};
 use tailpost_core::report::Diagnosis;
 use tailpost_core::report::plural::count_of;
 use tailpost_core::row::Table;
@@ -26,6 +26,8 @@ pub struct RefillSurvey {
     pub may_miss_tables: bool,
     /// The horizon and the keys with which the log goes on.
     pub next: (Option<Horizon>, HighestKeys),
+    /// The end of the log, if the refill sends rows that the log did not bring.
+    pub log_end: Option<LogCoordinates>,
     /// Whether the application seems to delete the rows of an outbox at once, so that only the log has its events.
     pub may_have_events_without_rows: bool,
     /// Whether the database cannot show that, so that an operator's refill first tries to read the rest of the log.
@@ -53,8 +55,18 @@ pub struct PipelinePast<'a> {
 }
 
 impl PipelinePast<'_> {
+    /// Whether the gap consists only of rows that the log did not bring.
+    pub fn has_whole_log(self) -> bool {
+        self.gap_kind == Some(GapKind::MissedRows)
+    }
+
     fn require_events_in_rows(self) -> Result<(), TableError> {
-        let events = self.pipeline.source.events_without_rows().map(str::to_owned);
+        let events = self
+            .pipeline
+            .source
+            .events_without_rows()
+            .filter(|_| !self.has_whole_log());
+        let events = events.map(str::to_owned);
         events.map_or(Ok(()), |events| Err(TableError::NoRows { events }))
     }
 
@@ -109,6 +121,9 @@ impl PipelinePast<'_> {
 impl RefillSurvey {
     /// The reasons why only an operator may begin this refill.
     pub(crate) fn risks(&self, past: PipelinePast<'_>) -> Vec<String> {
+        if self.before.has_only_new_tables() {
+            return Vec::new();
+        }
         let mut risks = Vec::from_iter(risks_about_pipeline(past.pipeline));
         if past.gap_kind == Some(GapKind::OtherLog) || !self.is_same_history {
             risks.push("the database may have been restored, rewound or replaced".to_owned());

@@ -70,6 +70,8 @@ pub struct TableFields<'a> {
     /// The column that tells a row's age. The table may not have it.
     pub time_column: &'a str,
     pub time_form: TimeFormat,
+    /// The column with the event's time, which no UPDATE changes. The table may not have it.
+    pub event_time_column: &'a str,
     /// The column that names an event's aggregate; `None` if that is inside a library's message.
     pub aggregate: Option<&'a str>,
     /// Rows that differ in this column need no order among each other; `None` if no single column says that.
@@ -201,6 +203,7 @@ impl OutboxFields {
             marks: self.marks.as_ref(),
             time_column,
             time_form,
+            event_time_column: own_time,
             ordering_key: processor.and_then(|processor| processor.ordering_key.as_deref()),
             aggregate: plain_fields
                 .find(|field| field.setting == "columns.aggregate_id")

@@ -236,6 +236,7 @@ mod tests {
             landmark: None,
             read_by: None,
             horizons: None,
+            compared: None,
         })
     }
 
@@ -286,6 +287,7 @@ mod tests {
                 tables: None,
                 read_by: None,
                 horizons: None,
+                compared: None,
             },
         };
         // Two rows of table `a`, then one of `b`.

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::LogCoordinates;
+use super::{GrowingColumn, LogCoordinates};
 
 /// The highest integer key of each outbox, by the name that the log has for the table.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -130,6 +130,36 @@ pub struct RowsBeforeGap {
     /// The rows with these keys or lower ones, if a counter gives out the keys.
     #[serde(skip_serializing_if = "HighestKeys::is_empty")]
     pub keys: HighestKeys,
+    /// The outboxes with rows that the log did not bring. Those rows are sent, although they may lie before the gap.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub missed: BTreeMap<Arc<str>, RefilledOutbox>,
+    /// Whether the server has kept its log, so that no other outbox needs a refill.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_whole_log: bool,
+}
+
+/// The part of a refill that a comparison of rows and log has asked for.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct RefilledOutbox {
+    /// Whether the table has had no event, so that all its rows are sent as in a backfill.
+    pub is_new: bool,
+    /// A column and its value in the first row to send; `None` if only a horizon shows that row.
+    pub first: Option<(Arc<GrowingColumn>, i64)>,
+    /// The column's highest value before the refill began.
+    pub highest: Option<i64>,
+}
+
+impl RowsBeforeGap {
+    /// Whether only new tables are sent. That duplicates nothing, and no event has overtaken their rows.
+    pub fn has_only_new_tables(&self) -> bool {
+        self.has_whole_log && self.missed.values().all(|table| table.is_new)
+    }
+
+    /// Whether the refill also sends the rows that the log brings afterwards. They may lie between the missed rows.
+    pub fn includes_rows_of_log(&self) -> bool {
+        self.has_whole_log && !self.has_only_new_tables()
+    }
 }
 
 #[cfg(test)]

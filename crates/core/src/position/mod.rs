@@ -5,6 +5,7 @@
 
 mod backfill;
 mod columns;
+mod compared;
 mod furthest;
 pub mod gtid;
 mod history;
@@ -22,8 +23,11 @@ use std::sync::Arc;
 
 pub use backfill::{BackfillPosition, BackfillScope, BackfilledRow, DatabaseKind, RowIdentity, TableCursor, TiedRows};
 pub use columns::{CheckpointTables, DescribedColumn, KeptTable, TableId};
+pub use compared::{
+    Comeback, ComparedOutbox, ComparedOutboxes, GapEvidence, GrowingColumn, KnownValues, MissedRows, OldRows,
+};
 pub use history::{FirstRun, OutboxHistory, RetentionWindow};
-pub use horizon::{HighestKeys, Horizon, Horizons, RowsBeforeGap};
+pub use horizon::{HighestKeys, Horizon, Horizons, RefilledOutbox, RowsBeforeGap};
 pub use landmark::Landmark;
 pub use mongodb::{
     ClusterTime, MongodbEventPosition, MongodbIdentity, MongodbPosition, OplogLandmark, ParseClusterTimeError,
@@ -187,6 +191,25 @@ impl Position {
         }
     }
 
+    /// `None` if the pipeline has no SQL outbox, or if an earlier version of tailpost or an operator made the position.
+    pub fn compared_outboxes(&self) -> Option<&Arc<ComparedOutboxes>> {
+        match self.log_position() {
+            LogPosition::Postgres(position) => position.compared.as_ref(),
+            LogPosition::Mysql(position) => position.compared.as_ref(),
+            LogPosition::Mongodb(_) => None,
+        }
+    }
+
+    pub fn set_compared_outboxes(&mut self, compared: Option<Arc<ComparedOutboxes>>) {
+        match self {
+            Self::Postgres(position) => position.compared = compared,
+            Self::Mysql(position) => position.compared = compared,
+            Self::Mongodb(_) => {}
+            Self::Backfill(backfill) => backfill.log.set_compared_outboxes(compared),
+            Self::InRow(inside) => inside.before.set_compared_outboxes(compared),
+        }
+    }
+
     /// When the pipeline last began a refill, in microseconds since 1970.
     pub fn last_refill_us(&self) -> Option<i64> {
         self.reader_identity()?.history.refilled_us
@@ -246,6 +269,7 @@ impl Position {
             (Self::Postgres(batch), EventPosition::Postgres(event)) => Self::Postgres(batch.after_event(event)),
             (_, EventPosition::Mysql(event)) => Self::Mysql(Box::new(MysqlPosition {
                 horizons: self.horizons().cloned(),
+                compared: self.compared_outboxes().cloned(),
                 ..event.position_after()
             })),
             (Self::Mongodb(batch), EventPosition::Mongodb(event)) => Self::Mongodb(Box::new(batch.after_event(event))),

@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use super::{CheckpointTables, Horizons, LogCoordinates, ReaderIdentity};
+use super::{CheckpointTables, ComparedOutboxes, Horizons, LogCoordinates, ReaderIdentity};
 use crate::position::gtid::{Gtid, GtidSet, MariadbGtid, MariadbGtids};
 
 /// The position at which reading of a binlog resumes. All transactions in `base` are complete. `partial` counts the
@@ -43,6 +43,8 @@ pub struct MysqlPosition {
     pub read_by: Option<Arc<ReaderIdentity>>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub horizons: Option<Arc<Horizons>>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub compared: Option<Arc<ComparedOutboxes>>,
 }
 
 /// Details that distinguish this binlog from a reset or rebuilt binlog, which reuses the same GTIDs and file names.
@@ -390,6 +392,7 @@ mod tests {
             tables: None,
             read_by: None,
             horizons: None,
+            compared: None,
         }
     }
 

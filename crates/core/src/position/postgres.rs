@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Horizons, Landmark, LogCoordinates, ReaderIdentity};
+use super::{ComparedOutboxes, Horizons, Landmark, LogCoordinates, ReaderIdentity};
 
 /// A PostgreSQL log sequence number: a byte offset in the write-ahead log, written as `16/B374D848`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
@@ -90,6 +90,8 @@ pub struct PostgresPosition {
     pub read_by: Option<Arc<ReaderIdentity>>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub horizons: Option<Arc<Horizons>>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub compared: Option<Arc<ComparedOutboxes>>,
 }
 
 impl PostgresPosition {
@@ -104,6 +106,7 @@ impl PostgresPosition {
             landmark: None,
             read_by: None,
             horizons: None,
+            compared: None,
         }
     }
 
@@ -115,6 +118,7 @@ impl PostgresPosition {
             landmark: Some(event.to_landmark()),
             read_by: self.read_by.clone(),
             horizons: self.horizons.clone(),
+            compared: self.compared.clone(),
             ..*self
         }
     }
@@ -220,6 +224,7 @@ mod tests {
             landmark: None,
             read_by: None,
             horizons: None,
+            compared: None,
         };
         let event = |base, partial| PostgresEventPosition {
             base: Lsn(base),

@@ -77,8 +77,6 @@ pub struct ReaderHistory {
     /// The old name of each outbox that was renamed out of the selection, by its new name. On PostgreSQL, only a halt adds
     /// an entry, whose old name can be empty.
     pub renamed_outboxes: BTreeMap<String, String>,
-    /// The old names that another table has taken.
-    pub reused_outbox_names: BTreeSet<String>,
     /// For each renamed outbox with skipped rows, a time soon after the last such row, in microseconds since 1970.
     pub skipped_until_us: BTreeMap<String, i64>,
 }
@@ -115,7 +113,6 @@ impl Serialize for ReaderIdentity {
         serialize_if_set(&mut map, "publication_changed_us", &history.publication_changed_us)?;
         serialize_if_set(&mut map, "outbox_ids", &history.outbox_ids)?;
         serialize_if_set(&mut map, "renamed_outboxes", &history.renamed_outboxes)?;
-        serialize_if_set(&mut map, "reused_outbox_names", &history.reused_outbox_names)?;
         serialize_if_set(&mut map, "skipped_until_us", &history.skipped_until_us)?;
         map.end()
     }
@@ -346,7 +343,7 @@ mod tests {
             r#""selections":[{"since_us":5,"scope":{}}],"kept_log":{"since_us":6,"keep_seconds":7},"#,
             r#""uncleaned":{"since_us":8,"keep_seconds":9},"created_slots":{"main":true,"replay":false},"#,
             r#""publication_changed_us":10,"outbox_ids":[11],"renamed_outboxes":{"b":"a"},"#,
-            r#""reused_outbox_names":["a"],"skipped_until_us":{"b":12}}"#
+            r#""skipped_until_us":{"b":12}}"#
         );
         for (stored, written) in [(empty, empty), (full, full), (r#"{"of_a_later_version":1}"#, empty)] {
             let read: ReaderIdentity = serde_json::from_str(stored).unwrap();

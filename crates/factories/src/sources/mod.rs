@@ -36,6 +36,7 @@ pub use tailpost_source_postgres::{
     ReplaySlot, Slot, TemporaryPublication, create_temporary_publication, inherit_last_event_end_lsn,
 };
 use tailpost_sql::SqlDatabase;
+use tailpost_sql::comparison::check_comparison;
 use tailpost_stores::delivered::DeliveryNotes;
 
 /// All that each source adapter can do.
@@ -123,6 +124,7 @@ pub fn check_rows<'a>(
             findings.extend(cleanup::check_marks(&marks).await);
         }
         if let Some(database) = sql_of(&pipeline.source) {
+            findings.extend(check_comparison(&*database, pipeline, saved).await);
             findings.extend(cleanup::check_cleanup(&*database, pipeline).await);
         }
     })

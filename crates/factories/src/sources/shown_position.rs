@@ -110,6 +110,7 @@ mod tests {
             landmark: None,
             read_by: None,
             horizons: None,
+            compared: None,
         };
         assert_eq!(
             text(postgres_display_fields(&position)),
@@ -135,6 +136,7 @@ mod tests {
             tables: None,
             read_by: None,
             horizons: None,
+            compared: None,
         };
         let gtids = "0-1-100,1-2-5".parse().unwrap();
         assert_eq!(

@@ -126,8 +126,7 @@ impl SourceFactory {
             };
             match response {
                 GapResponse::Refill(decided) => {
-                    let reads_rest_of_log = decided.reads_rest_of_log;
-                    (options.recovery, refill) = (RecoveryOverride::Refill { reads_rest_of_log }, Some(decided));
+                    (options.recovery, refill) = (decided.recovery(options.recovery), Some(decided));
                 }
                 GapResponse::Fail(error) => return Err(error),
             }

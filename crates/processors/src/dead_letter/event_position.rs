@@ -148,6 +148,7 @@ impl MysqlPositionDetails {
             tables: None,
             read_by: None,
             horizons: None,
+            compared: None,
         };
         Some(MysqlEventPosition {
             transaction: Arc::new(MysqlTransaction {

@@ -6,16 +6,19 @@ use std::sync::Arc;
 use tailpost_binlog::events::{EventHeader, EventKind, QueryEvent, RowsEvent, RowsHeader, RowsKind};
 use tailpost_binlog::rows::{RowError, RowIterator, RowPair, count_rows};
 use tailpost_core::event::{Change, ChangeEvent, ChangeOrigin, Operation, OversizedChange, RowChange, SelectedAs};
+use tailpost_core::position::GapEvidence;
 use tailpost_core::report::{diagnosis, log_failure};
 use tailpost_core::row::{CellValue, NameCase, Row, Table};
 use tailpost_core::skip::SkipReason;
+use tailpost_sql::comparison::Moment;
 
-use super::BinlogAssembler;
 use super::columns::TableWithPlan;
 use super::open_transaction::OpenTransaction;
 use super::tables::SYSTEM_SCHEMAS;
+use super::{BinlogAssembler, LoggedStatement};
 use crate::error::MysqlError;
 use crate::sql::statement::{Statement, TableName, WriteKeyword};
+use crate::stream::statements::statement_doubt;
 
 impl BinlogAssembler {
     pub(super) fn handle_query_event(&mut self, header: &EventHeader, query: &QueryEvent) -> Result<(), MysqlError> {
@@ -24,10 +27,16 @@ impl BinlogAssembler {
             Statement::parse(&query.text, &query.schema).map_err(|source| MysqlError::Xid { place, source })?;
         let mut group = self.take_open_transaction("a statement")?;
         match statement {
-            Statement::XaCommit { xid, .. } => return self.commit_or_roll_back_xa(group, &xid, true),
+            Statement::XaCommit { xid, .. } => {
+                self.notices.moments.extend(self.has_xa_statement.then(statement_doubt));
+                return self.commit_or_roll_back_xa(group, &xid, true);
+            }
             Statement::XaRollback(xid) => return self.commit_or_roll_back_xa(group, &xid, false),
             Statement::Rollback => return self.roll_back_transaction(group),
             Statement::Other if !group.done => self.track_schema_changes(header, query),
+            Statement::Change { verb, ref target } if !group.done => {
+                self.report_logged_statement(&group, verb, target.as_ref(), &query.schema);
+            }
             _ => {}
         }
         let ends = self.track_statement_and_detect_end(&mut group, statement);
@@ -388,6 +397,43 @@ impl BinlogAssembler {
         })
     }
 
+    /// Tells the comparison of a statement that may have written an outbox through a view, a trigger or a function.
+    fn report_logged_statement(
+        &mut self,
+        group: &OpenTransaction,
+        verb: WriteKeyword,
+        target: Option<&TableName>,
+        schema: &str,
+    ) {
+        // Managed services write heartbeats into the server's own schemas, where the application has no triggers.
+        if target.is_some_and(|table| SYSTEM_SCHEMAS.contains(&table.schema.as_str())) {
+            return;
+        }
+        if self.reports_moments {
+            self.has_xa_statement |= group.xa.is_some();
+            self.notices.statement = Some(LoggedStatement {
+                target: target.cloned(),
+                schema: schema.to_owned(),
+                calls_function: matches!(verb, WriteKeyword::Select | WriteKeyword::Do),
+                place: self.place.clone(),
+            });
+        }
+        let is_selected = target.is_some_and(|table| self.tables.role_of_named_table(table).is_some());
+        let is_compared = self.reports_moments && !self.tables.selects_captured_tables();
+        if !is_selected && !is_compared && !mem::replace(&mut self.warned.statement_form, true) {
+            log_failure!(
+                warn,
+                diagnosis!(
+                    "a change was written to the binlog as a statement: if it changed a table of this pipeline \
+                     through a view, a trigger or a function, those rows are not published"
+                )
+                .with_remedy("set binlog_format = ROW in all of the application's connections"),
+                transaction = %group.id,
+                place = %self.place
+            );
+        }
+    }
+
     /// Handles a change that was logged as an SQL statement, so the binlog does not contain its rows.
     fn handle_change_logged_as_statement(
         &mut self,
@@ -410,14 +456,27 @@ impl BinlogAssembler {
             (Some((_, SelectedAs::Outbox)), WriteKeyword::Delete) => {
                 self.held.count_skipped(SkipReason::OutboxDelete, 1);
             }
-            (Some((table, _)), verb) => {
+            (Some((table, selection)), verb) => {
                 if !self.may_skip_unreadable_changes() {
-                    return Err(MysqlError::StatementForm {
+                    let error = MysqlError::StatementForm {
                         verb: verb.to_string(),
                         table: table.to_string(),
                         place: self.place.clone(),
                         transaction: group.id.to_string(),
+                    };
+                    if selection != SelectedAs::Outbox || !self.reports_moments {
+                        return Err(error);
+                    }
+                    self.notices.moments.push(Moment::Evidence {
+                        table: table.to_string(),
+                        evidence: GapEvidence {
+                            cause: error.to_string().into(),
+                            is_certain: true,
+                        },
+                        place: Some(self.place.log_coordinates()),
                     });
+                    self.held.count_skipped(SkipReason::StatementForm, 1);
+                    return Ok(());
                 }
                 tracing::warn!(
                     transaction = %group.id,
@@ -431,20 +490,6 @@ impl BinlogAssembler {
             (None, _) => {
                 if let Some(table) = target.filter(|_| !matches!(verb, WriteKeyword::Update | WriteKeyword::Delete)) {
                     self.fail_if_renamed_outbox(&format!("{}.{}", table.schema, table.name), group)?;
-                }
-                // Managed services write heartbeats into the server's own schemas, where the application has no triggers.
-                let is_housekeeping = target.is_some_and(|table| SYSTEM_SCHEMAS.contains(&table.schema.as_str()));
-                if !is_housekeeping && !mem::replace(&mut self.warned.statement_form, true) {
-                    log_failure!(
-                        warn,
-                        diagnosis!(
-                            "a change was written to the binlog as a statement: if it changed a table of this \
-                             pipeline through a trigger or a function, those rows are not published"
-                        )
-                        .with_remedy("set binlog_format = ROW in all of the application's connections"),
-                        transaction = %group.id,
-                        place = %self.place
-                    );
                 }
                 self.held.count_skipped(SkipReason::StatementForm, 1);
             }

@@ -6,7 +6,9 @@ use bytes::Bytes;
 use tailpost_binlog::events::{EventHeader, QueryEvent, RowsHeader, RowsKind};
 use tailpost_binlog::rows::{GuessedColumn, RetypedColumn, TableDecodePlan, TableMap};
 use tailpost_core::event::SelectedAs;
+use tailpost_core::position::LogCoordinates;
 use tailpost_core::position::{KeptTable, TableId};
+use tailpost_sql::comparison::Moment;
 
 use super::BinlogAssembler;
 use super::open_transaction::OpenTransaction;
@@ -120,6 +122,7 @@ impl BinlogAssembler {
             ..DdlDialect::default()
         };
         let mut swapped_in = Vec::new();
+        self.notices.has_definition = true;
         for ddl in Ddl::parse_query_event(header, query, dialect) {
             let selection = |name: &str| {
                 self.tables
@@ -132,6 +135,10 @@ impl BinlogAssembler {
             {
                 self.notices.created = Some(table.clone());
             }
+            if self.reports_moments {
+                let moments = moments_of(&ddl, &query.text, self.place.log_coordinates(), selection);
+                self.notices.moments.extend(moments);
+            }
             match &ddl {
                 Ddl::Rename { from, to } => {
                     if selection(to).is_some() {
@@ -142,11 +149,11 @@ impl BinlogAssembler {
                     let is_outbox = selection(from) == Some(SelectedAs::Outbox);
                     self.renamed_outboxes.note_rename(from, to, is_outbox, is_watched);
                 }
-                Ddl::Create { table, .. }
-                | Ddl::CreateLike { table, .. }
-                | Ddl::Alter { table, .. }
-                | Ddl::Forget { table }
-                | Ddl::CopyTrigger { table } => self.renamed_outboxes.note_existing_table(table),
+                Ddl::Create { .. }
+                | Ddl::CreateLike { .. }
+                | Ddl::Alter { .. }
+                | Ddl::Forget { .. }
+                | Ddl::CopyTrigger { .. } => {}
                 Ddl::Drop { .. } | Ddl::DropSchema { .. } => {
                     self.renamed_outboxes
                         .note_dropped_tables(|name| ddl.changes_table(name));
@@ -364,5 +371,38 @@ impl BinlogAssembler {
                 source,
             },
         }
+    }
+}
+
+/// What a DDL statement with this text means for the comparison of the outboxes.
+fn moments_of(
+    ddl: &Ddl,
+    text: &[u8],
+    place: LogCoordinates,
+    selection: impl Fn(&str) -> Option<SelectedAs>,
+) -> Vec<Moment> {
+    let is_outbox = |table: &str| selection(table) == Some(SelectedAs::Outbox);
+    let says = |words: &str| {
+        text.windows(words.len())
+            .any(|found| found.eq_ignore_ascii_case(words.as_bytes()))
+    };
+    match ddl {
+        Ddl::Create { table, .. } | Ddl::CreateLike { table, .. } if is_outbox(table) => vec![Moment::Created {
+            table: table.clone(),
+            id: None,
+            renamed_ids: Vec::new(),
+            place: Some(place),
+        }],
+        Ddl::Rename { from, to } if is_outbox(from) && is_outbox(to) => {
+            Vec::from([from, to].map(|table| Moment::Replaced { table: table.clone() }))
+        }
+        // A dump puts these two statements around the rows of each table.
+        Ddl::Alter { table, .. } if is_outbox(table) && (says("DISABLE KEYS") || says("ENABLE KEYS")) => {
+            vec![Moment::Loading {
+                table: table.clone(),
+                is_loading: says("DISABLE KEYS"),
+            }]
+        }
+        _ => Vec::new(),
     }
 }

@@ -42,6 +42,7 @@ use tailpost_core::position::{BinlogCoordinates, FileMark, MysqlBase, MysqlPosit
 use tailpost_core::skip::SkipCounts;
 use tailpost_source::select::ChangeSelector;
 use tailpost_source::table_coverage::renamed_outboxes::RenamedOutboxes;
+use tailpost_sql::comparison::Moment;
 use xa::PreparedTransactions;
 
 pub(crate) use self::change::rows_kind_to_operation;
@@ -50,6 +51,7 @@ pub(crate) use self::gtid_switch::GtidSwitch;
 use self::large_event::LargeRows;
 use super::error::MysqlError;
 use super::history::SchemaTracker;
+use super::sql::statement::TableName;
 
 pub(crate) const MAX_PREPARED_BYTES: usize = 256 << 20;
 pub(crate) const BATCH_EVENTS: usize = 1024;
@@ -88,6 +90,10 @@ pub(crate) struct BinlogAssembler {
     history: SchemaTracker,
     pub(crate) renamed_outboxes: RenamedOutboxes,
     notices: TableChangeNotices,
+    /// Whether the reader is a pipeline, which compares its outboxes with the binlog.
+    pub(crate) reports_moments: bool,
+    /// Whether an XA transaction had a statement without its rows. Those rows appear only at its commit.
+    has_xa_statement: bool,
     /// The GTIDs that were read while the position was still a file and an offset.
     seen_gtids: GtidSet,
     gtid_switch: Option<GtidSwitch>,
@@ -127,6 +133,28 @@ pub(crate) struct TableChangeNotices {
     pub(crate) has_ddl: bool,
     /// The last selected table that was created.
     pub(crate) created: Option<String>,
+    /// Whether there was any statement that may define a view or a trigger.
+    pub(crate) has_definition: bool,
+    /// The moments that follow the events so far. The batch is full until the stream takes them.
+    pub(crate) moments: Vec<Moment>,
+    pub(crate) statement: Option<LoggedStatement>,
+}
+
+impl TableChangeNotices {
+    pub(crate) fn has_moment(&self) -> bool {
+        !self.moments.is_empty() || self.statement.is_some()
+    }
+}
+
+/// A change that the binlog has without its rows, and that names no outbox as the table that it inserts into.
+#[derive(Debug)]
+pub(crate) struct LoggedStatement {
+    pub(crate) target: Option<TableName>,
+    /// The session's default schema.
+    pub(crate) schema: String,
+    /// Whether only a stored function can have made the change.
+    pub(crate) calls_function: bool,
+    pub(crate) place: BinlogCoordinates,
 }
 
 /// Records which messages were already logged, so that each is logged only once.
@@ -163,6 +191,8 @@ impl BinlogAssembler {
             large: None,
             renamed_outboxes: RenamedOutboxes::default(),
             notices: TableChangeNotices::default(),
+            reports_moments: false,
+            has_xa_statement: false,
             seen_gtids: GtidSet::new(),
             gtid_switch: None,
             events: VecDeque::new(),
@@ -223,7 +253,7 @@ impl BinlogAssembler {
 
     /// Whether the caller must take a batch before reading more.
     pub(crate) fn is_batch_full(&self) -> bool {
-        self.events.len() >= self.options.batch_events || self.kept_bytes >= BATCH_BYTES
+        self.notices.has_moment() || self.events.len() >= self.options.batch_events || self.kept_bytes >= BATCH_BYTES
     }
 
     /// Returns the events collected since the last batch, or `None` if the position has not moved. A large transaction

@@ -119,6 +119,7 @@ mod tests {
             tables: None,
             read_by: None,
             horizons: None,
+            compared: None,
         }
     }
 

@@ -320,6 +320,7 @@ mod tests {
             tables: None,
             read_by: None,
             horizons: None,
+            compared: None,
         };
         Some(LogBatch {
             events: Vec::new(),

@@ -11,8 +11,10 @@ use tailpost_config::MysqlHost;
 use tailpost_core::report::finding::Finding;
 use tailpost_core::report::{ACCOUNT, Failure, diagnosis};
 use tailpost_core::row::NameCase;
+use tailpost_source::SourceError;
 use tailpost_source::contract::FirstStart;
 use tailpost_source::{PipelineIdentity, PositionOrTraces};
+use tailpost_sql::comparison::find_open_gap;
 
 use super::connection::endpoint::MysqlEndpoint;
 use super::connection::managed;
@@ -124,19 +126,15 @@ async fn connect_and_run_setup_checks(
         identity,
         endpoint: &endpoint,
     };
-    if let Some(beginning) = beginning
-        && let Err(error) = Box::pin(start::check_start_position(
-            ownership_check,
-            config,
-            &mut client,
-            beginning,
-            findings,
-        ))
-        .await
-    {
-        let rows = MysqlSource::new(config).into_rows();
-        let checking = tailpost_backfill::check_halt(&rows, identity, "binlog", error.into(), Some(beginning));
-        findings.extend(Box::pin(checking).await);
+    if let Some(beginning) = beginning {
+        let checking = start::check_start_position(ownership_check, config, &mut client, beginning, findings);
+        let refusal = Box::pin(checking).await.err().map(SourceError::from);
+        let gap = beginning.from.as_ref().and_then(|saved| find_open_gap(saved, false));
+        if let Some(error) = refusal.or(gap.map(SourceError::from)) {
+            let rows = MysqlSource::new(config).into_rows();
+            let checking = tailpost_backfill::check_halt(&rows, identity, "binlog", error, Some(beginning));
+            findings.extend(Box::pin(checking).await);
+        }
     }
     tables::check_table_selection(&mut client, config, &facts, first_start.is_some(), findings).await?;
     if let Some(first_start) = first_start.filter(|_| !facts.variables.logs_column_names()) {

@@ -8,6 +8,7 @@ mod packets;
 pub(crate) mod progress;
 mod read_rate;
 pub(crate) mod semi_sync;
+pub(crate) mod statements;
 
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -17,6 +18,7 @@ use bytes::BytesMut;
 use progress::{BinlogStallDetector, ReadProgress};
 use read_rate::ReadRateMeter;
 use semi_sync::SemiSyncCommitTracker;
+use statements::IndirectWriters;
 use tailpost_clients::hosting::DatabaseHosting;
 use tailpost_clients::mysql::MysqlClientError;
 use tailpost_clients::mysql::client::BinlogDumpConnection;
@@ -28,12 +30,13 @@ use tailpost_core::position::{BinlogCoordinates, MysqlPosition};
 use tailpost_core::report::{Diagnosis, Failure, diagnosis, log_failure};
 use tailpost_source::channel::read_ahead::SMALL_READ;
 use tailpost_source::select::ChangeSelector;
-use tailpost_source::{LogChannel, TableCoverageReport};
+use tailpost_source::{LogChannel, SourceError, TableCoverageReport};
+use tailpost_sql::comparison::RowComparison;
 use tokio::io::AsyncReadExt;
 use tokio::sync::Notify;
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval, sleep};
 
-use super::assemble::{BinlogAssembler, PendingTableLookup};
+use super::assemble::{BinlogAssembler, PendingTableLookup, TableChangeNotices};
 use super::connection::endpoint::MysqlEndpoint;
 use super::connection::server::Flavor;
 use super::error::MysqlError;
@@ -88,6 +91,8 @@ pub(crate) struct BinlogStream {
     progress: BinlogStallDetector,
     resolver: ColumnNameResolver,
     gate: SemiSyncCommitTracker,
+    comparison: RowComparison,
+    writers: IndirectWriters,
 }
 
 /// An event that is received in pieces, because it is large or spans several packets.
@@ -155,6 +160,7 @@ impl BinlogStream {
     pub(crate) fn new(
         started: BinlogDumpConnection,
         assembler: BinlogAssembler,
+        comparison: RowComparison,
         options: &BinlogStreamOptions,
     ) -> Self {
         let BinlogDumpConnection { transport, buffer, .. } = started;
@@ -169,6 +175,8 @@ impl BinlogStream {
             pace: ReadRateMeter::new(Instant::now()),
             heard: Instant::now(),
             timer,
+            comparison,
+            writers: IndirectWriters::default(),
             begun: false,
             troubled: true,
             resolver: ColumnNameResolver::new(options.endpoint.clone(), options.selector.clone()),
@@ -184,7 +192,7 @@ impl BinlogStream {
         log: &mut LogChannel,
         mut watched: MonitorHandle,
         options: &BinlogStreamOptions,
-    ) -> Result<BinlogStreamEnd, MysqlError> {
+    ) -> Result<BinlogStreamEnd, SourceError> {
         let end = 'stream: loop {
             // If an event cannot be parsed, send the events before it to the relay first, and return the error
             // afterwards.
@@ -193,8 +201,23 @@ impl BinlogStream {
                 self.begun = true;
                 options.report_stream_started(log);
             }
-            self.report_table_changes(log, options);
-            while let Some(batch) = self.assembler.take_batch(self.pace.is_rate_high()) {
+            let mut notices = Some(self.report_table_changes(log, options));
+            loop {
+                let Some(batch) = self.comparison.pop(log)? else {
+                    if self.comparison.must_wait(parsed.is_err()) {
+                        if log.stop.run_until_cancelled(self.comparison.wait()).await.is_none() {
+                            break 'stream BinlogStreamEnd::Stopped;
+                        }
+                        self.heard = Instant::now();
+                    } else if let Some(batch) = self.assembler.take_batch(self.pace.is_rate_high()) {
+                        self.comparison.push(batch, log);
+                    } else if let Some(notices) = notices.take().filter(TableChangeNotices::has_moment) {
+                        Box::pin(self.report_moments(notices, log, options)).await;
+                    } else {
+                        break;
+                    }
+                    continue;
+                };
                 match self
                     .send_batch_once_committed(batch, log, &mut watched, options)
                     .await?
@@ -202,7 +225,9 @@ impl BinlogStream {
                     BinlogSendOutcome::Done => {}
                     BinlogSendOutcome::Stopped => break 'stream BinlogStreamEnd::Stopped,
                     BinlogSendOutcome::GivenUp { batch, error } => {
-                        return self.disconnect_then_send_batch(batch, *error, log, &mut watched).await;
+                        return Ok(self
+                            .disconnect_then_send_batch(batch, *error, log, &mut watched)
+                            .await?);
                     }
                 }
             }
@@ -215,7 +240,7 @@ impl BinlogStream {
                         () = log.stop.cancelled() => break BinlogStreamEnd::Stopped,
                         looked = watched.recheck_lock() => looked?,
                     }
-                    return Err(error);
+                    return Err(error.into());
                 }
                 parsed => parsed?,
             };
@@ -236,7 +261,7 @@ impl BinlogStream {
                 }
                 continue;
             }
-            if self.has_reached_end_position(options) {
+            if self.has_reached_end_position(options) && self.comparison.finish() {
                 break BinlogStreamEnd::Reached;
             }
             tokio::select! {
@@ -251,6 +276,7 @@ impl BinlogStream {
                     self.check_silence_timeout()?;
                     self.check_not_stalled(&watched, log)?;
                 }
+                () = self.comparison.wait() => {}
                 read = read_from_socket(&mut self.transport, &mut self.buffer, &self.pace, log.batches.batch_bytes_during_backlog()) => {
                     self.heard = Instant::now();
                     self.pace.record_socket_read(read?, self.buffer.len() == self.buffer.capacity(), self.heard);
@@ -289,18 +315,38 @@ impl BinlogStream {
         }
     }
 
-    fn report_table_changes(&mut self, log: &LogChannel, options: &BinlogStreamOptions) {
+    fn report_table_changes(&mut self, log: &LogChannel, options: &BinlogStreamOptions) -> TableChangeNotices {
         let notices = self.assembler.take_ddl_notices();
+        if notices.has_definition {
+            self.writers.clear();
+        }
         if notices.has_ddl {
             options.ddl_seen.notify_one();
         }
-        if let Some(table) = notices.created {
+        if let Some(table) = &notices.created {
             options.report.report_reset_if_dev(&format!("`{table}` is a new table"));
         }
         for renamed in self.assembler.renamed_outboxes.take_unreported() {
             options
                 .report
                 .report_insert_into_renamed_outbox(&log.source_status, renamed);
+        }
+        notices
+    }
+
+    async fn report_moments(
+        &mut self,
+        mut notices: TableChangeNotices,
+        log: &LogChannel,
+        options: &BinlogStreamOptions,
+    ) {
+        if let Some(statement) = notices.statement.filter(|_| self.comparison.is_active()) {
+            notices
+                .moments
+                .splice(..0, self.writers.find_moments(&statement, options).await);
+        }
+        for moment in notices.moments {
+            self.comparison.note(moment, log);
         }
     }
 

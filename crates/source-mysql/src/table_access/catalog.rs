@@ -22,11 +22,12 @@ const FILLED_COLUMNS: CatalogQuery = CatalogQuery {
     view: "COLUMNS",
     rest: "",
 };
-const PRIMARY_KEY: CatalogQuery = CatalogQuery {
-    action: "read a table's primary key",
-    cells: "COLUMN_NAME",
+/// The columns of the primary key in their order, and the first column of each other index.
+const INDEXED_COLUMNS: CatalogQuery = CatalogQuery {
+    action: "read a table's indexes",
+    cells: "COLUMN_NAME, INDEX_NAME, SEQ_IN_INDEX",
     view: "STATISTICS",
-    rest: "AND INDEX_NAME = 'PRIMARY' ORDER BY SEQ_IN_INDEX",
+    rest: "AND (INDEX_NAME = 'PRIMARY' OR SEQ_IN_INDEX = 1 AND INDEX_TYPE = 'BTREE') ORDER BY SEQ_IN_INDEX",
 };
 /// The catalog lists only the columns on which the user has a right. `*` needs the right on all of them.
 const DENIED: [u16; 2] = [1142, 1143];
@@ -41,7 +42,7 @@ impl MysqlTableConnection {
         let found = catalog.query_tables(&names).await?;
         catalog.close().await;
         let filled = FILLED_COLUMNS.run(&mut self.client, &names).await?;
-        let keys = PRIMARY_KEY.run(&mut self.client, &names).await?;
+        let keys = INDEXED_COLUMNS.run(&mut self.client, &names).await?;
         let refusals = open_tables(&mut self.client, &quoted).await?;
         let mut tables = Vec::new();
         for (at, table) in listed.iter().enumerate() {
@@ -67,7 +68,7 @@ impl MysqlTableConnection {
         selection: SelectedAs,
         described: &[DescribedColumn],
         filled: &CatalogRows,
-        primary_key: &CatalogRows,
+        indexed: &CatalogRows,
         refusal: Option<u16>,
     ) -> TableDescription {
         let (columns, mut stored): (Vec<Column>, Vec<CatalogColumn>) = described.iter().map(describe_column).unzip();
@@ -84,7 +85,16 @@ impl MysqlTableConnection {
                 stored[at].usable_as = ColumnUse::Counter { is_in_blocks: false };
             }
         }
-        let order: Vec<&String> = primary_key.iter().flatten().flatten().collect();
+        let mut order: Vec<&String> = Vec::new();
+        for row in indexed {
+            let [Some(name), Some(index), Some(place)] = &row[..] else {
+                continue;
+            };
+            order.extend((index == "PRIMARY").then_some(name));
+            if let Some(at) = columns.iter().position(|column| column.name == *name) {
+                stored[at].is_indexed |= place == "1";
+            }
+        }
         let mut key: Vec<usize> = (0..columns.len()).filter(|at| columns[*at].key).collect();
         key.sort_by_key(|at| order.iter().position(|name| **name == columns[*at].name));
         let obstacle = diagnosis!("its storage engine has no snapshots").with_remedy(format!(
@@ -94,6 +104,7 @@ impl MysqlTableConnection {
         TableDescription {
             dialect: SqlDialect::Mysql,
             name: listed.full_name().into(),
+            id: None,
             quoted: quoted_table_name(&listed.full_name()),
             partitions: Vec::new(),
             selection,
@@ -176,6 +187,7 @@ fn describe_column(described: &DescribedColumn) -> (Column, CatalogColumn) {
         usable_as,
         is_widened: type_name == "float",
         follows_updates: false,
+        is_indexed: false,
         default: None,
     };
     (column, stored)

@@ -29,7 +29,10 @@ use tailpost_core::report::{ACCOUNT, Diagnosis, Failure, diagnosis, log_failure}
 use tailpost_source::channel::horizons::HorizonWatch;
 use tailpost_source::select::ChangeSelector;
 use tailpost_source::{LogEnd, SourceError, SqlDialect, TableError};
-use tailpost_sql::{QueryRow, RowUpdate, SqlConnection, TableDescription, TimeColumn, UpdateRules, WriteOutcome};
+use tailpost_sql::{
+    QueryRow, RowUpdate, SqlConnection, SqlDatabase, TableConnection, TableDescription, TimeColumn, UpdateRules,
+    WriteOutcome,
+};
 use tokio::time::sleep;
 
 use super::connection::endpoint::MysqlEndpoint;
@@ -67,8 +70,16 @@ pub(crate) struct MysqlTableConnection {
 
 impl MysqlTableConnection {
     pub(crate) async fn connect(config: &config::MysqlSourceConfig) -> Result<Self, MysqlError> {
-        let (endpoint, mut client) =
+        let (endpoint, client) =
             MysqlEndpoint::connect_to_first_usable(&config.dsn, config.galera_node.as_deref()).await?;
+        Self::prepare(config, endpoint, client).await
+    }
+
+    async fn prepare(
+        config: &config::MysqlSourceConfig,
+        endpoint: MysqlEndpoint,
+        mut client: MysqlClient,
+    ) -> Result<Self, MysqlError> {
         let facts = MysqlServerInfo::query(&mut client).await?;
         for statement in SETTINGS {
             client
@@ -111,6 +122,22 @@ impl MysqlTableConnection {
                 .get(gtid.domain)
                 .is_some_and(|last| last.sequence >= gtid.sequence)
         }))
+    }
+}
+
+/// The server of a running stream.
+pub(crate) struct StreamedServer {
+    pub(crate) config: Arc<config::MysqlSourceConfig>,
+    pub(crate) endpoint: MysqlEndpoint,
+}
+
+#[async_trait]
+impl SqlDatabase for StreamedServer {
+    async fn connect_to_tables(&self) -> Result<TableConnection, SourceError> {
+        let client = self.endpoint.connect().await?;
+        Ok(Box::new(
+            MysqlTableConnection::prepare(&self.config, self.endpoint.clone(), client).await?,
+        ))
     }
 }
 

@@ -5,13 +5,13 @@
 //! checkpoint has passed its end. After a restart, the stream reads from the slot's position and rebuilds the state.
 
 use std::collections::{HashMap, VecDeque};
-use std::mem;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use tailpost_core::event::{Change, ChangeOrigin, Operation, SelectedAs};
-use tailpost_core::position::{Lsn, PostgresPosition};
+use tailpost_core::position::{GapEvidence, Lsn, PostgresPosition};
 use tailpost_core::row::{CellValue, Table};
+use tailpost_sql::comparison::Moment;
 
 use super::rows::{RawRowChange, RowOutcome};
 use super::{PgoutputAssembler, unexpected_message_error};
@@ -209,8 +209,29 @@ impl PgoutputAssembler {
             }
             // The table was added before this slot's first position.
             _ if !self.adoptions.pending.contains_key(&relation) => {}
-            AdoptionStep::NotCopied => self.adoptions.ending = Some(relation),
+            AdoptionStep::NotCopied => {
+                self.adoptions.ending = Some(relation);
+                let evidence = GapEvidence {
+                    cause: "its rows could not be copied when it joined the publication".into(),
+                    is_certain: true,
+                };
+                self.note_moment(
+                    selection,
+                    Moment::Evidence {
+                        table: selected_as.to_string(),
+                        evidence,
+                        place: Some(commit.into()),
+                    },
+                );
+            }
             AdoptionStep::Copied { columns, snapshot } => {
+                self.note_moment(
+                    selection,
+                    Moment::Loading {
+                        table: selected_as.to_string(),
+                        is_loading: true,
+                    },
+                );
                 let table = Arc::new(self.build_copied_table(relation, &selected_as, &columns));
                 let mut copy = CopyInProgress {
                     relation,
@@ -230,6 +251,15 @@ impl PgoutputAssembler {
                 self.adoptions.ending = Some(relation);
                 self.adoptions.copy = Some(copy);
             }
+        }
+    }
+
+    fn note_moment(&mut self, selection: SelectedAs, moment: Moment) {
+        if selection == SelectedAs::Outbox
+            && self.catalog_checked.is_some()
+            && self.unit.as_ref().is_some_and(|unit| !unit.done)
+        {
+            self.moments.push(moment);
         }
     }
 
@@ -359,9 +389,20 @@ impl PgoutputAssembler {
         {
             stretch.1 = Some(end);
         }
-        // An captured table's copy already shows the result of the changes in its snapshot.
-        let copy = mem::take(&mut self.adoptions.copy).filter(|copy| copy.selection == SelectedAs::Table);
-        self.emit_held_changes(relation, unit.commit, held, copy.map(|copy| copy.snapshot))
+        let (commit, copy) = (unit.commit, self.adoptions.copy.take());
+        if let Some(copy) = &copy {
+            let table = RelationName::from_table(&copy.table).to_string();
+            self.note_moment(
+                copy.selection,
+                Moment::Loading {
+                    table,
+                    is_loading: false,
+                },
+            );
+        }
+        // A captured table's copy already shows the result of the changes in its snapshot.
+        let copy = copy.filter(|copy| copy.selection == SelectedAs::Table);
+        self.emit_held_changes(relation, commit, held, copy.map(|copy| copy.snapshot))
     }
 
     /// Emits held-back changes as part of the open transaction at `lsn`. Drops those that the snapshot `superseded`

@@ -35,6 +35,7 @@ use tailpost_core::skip::{SkipCounts, SkipReason};
 use tailpost_source::select::ChangeSelector;
 use tailpost_source::table_coverage::dev_catch_up::DevCatchUp;
 use tailpost_source::table_coverage::renamed_outboxes::{RenamedOutbox, RenamedRowPolicy};
+use tailpost_sql::comparison::Moment;
 
 use self::adoption::TableAdoptionTracker;
 pub(crate) use self::earlier_outboxes::{EarlierOutboxes, outbox_ids_to_remember};
@@ -64,6 +65,10 @@ pub(crate) struct PgoutputAssembler {
     unreported_outboxes: Vec<RenamedOutbox>,
     /// `None` unless the reader is `run --dev`.
     pub(crate) catch_up: Option<DevCatchUp>,
+    /// The end of the log at the last look at the catalog; `None` if no rows are compared with the log.
+    pub(crate) catalog_checked: Option<Lsn>,
+    /// The moments that follow the events of the current batch. No message is processed until the stream takes them.
+    pub(crate) moments: Vec<Moment>,
     /// `None` if the database is in UTF-8.
     transcoder: Option<Transcoder>,
     adoptions: TableAdoptionTracker,
@@ -134,6 +139,8 @@ impl PgoutputAssembler {
             renamed_row_policy: RenamedRowPolicy::default(),
             unreported_outboxes: Vec::new(),
             catch_up: None,
+            catalog_checked: None,
+            moments: Vec::new(),
             transcoder: None,
             adoptions: TableAdoptionTracker::default(),
             lookup: None,
@@ -208,6 +215,13 @@ impl PgoutputAssembler {
         if let Some(timeline) = timeline.filter(|timeline| *timeline > self.position.timeline) {
             (self.position.timeline, self.moved) = (timeline, true);
         }
+    }
+
+    /// Whether the catalog may have changed between the last look at it and the open transaction. The server describes a table
+    /// again after each change that can keep rows out of the log, so that is the time to look.
+    pub(crate) fn is_ahead_of_catalog(&self) -> bool {
+        let open = self.unit.as_ref().filter(|unit| !unit.done).zip(self.catalog_checked);
+        open.is_some_and(|(unit, checked)| unit.commit >= checked)
     }
 
     pub(crate) fn is_in_transaction(&self) -> bool {
@@ -429,7 +443,9 @@ impl PgoutputAssembler {
             PgoutputMessage::Commit { end_lsn, .. } => self.commit_transaction(end_lsn)?,
             PgoutputMessage::Relation(relation) => {
                 let is_reread = self.unit.as_ref().is_some_and(|unit| unit.done);
-                self.lookup = self.tables.register_relation(&relation, is_reread);
+                self.lookup = self
+                    .tables
+                    .register_relation(&relation, is_reread, self.is_ahead_of_catalog());
             }
             PgoutputMessage::Type { id, schema, name } => self.tables.relations.register_type(id, schema, name),
             PgoutputMessage::Origin { lsn, name } => {

@@ -63,7 +63,7 @@ impl PgoutputAssembler {
             return Ok(None);
         };
         let now = RelationName::from_table(table).to_string();
-        if self.renamed_row_policy == RenamedRowPolicy::Halt && !self.tables.replaced_outboxes.contains(&relation) {
+        if self.renamed_row_policy == RenamedRowPolicy::Halt {
             return Err(RowInRenamedOutbox { table: now });
         }
         if !self.unreported_outboxes.iter().any(|renamed| renamed.now == now) {

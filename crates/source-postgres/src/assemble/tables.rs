@@ -42,8 +42,6 @@ pub(super) struct StreamTables {
     selector: ChangeSelector,
     pub(super) relations: Relations,
     pub(super) known: KnownTables,
-    /// The ids of the renamed outboxes whose old names another table has taken.
-    pub(super) replaced_outboxes: HashSet<u32>,
     choices: BTreeMap<u32, TableChoice>,
     /// The replica identity of the table that the server described last.
     last_identity: ReplicaIdentity,
@@ -57,7 +55,6 @@ impl StreamTables {
             selector,
             relations: Relations::new(database.to_owned()),
             known: KnownTables::default(),
-            replaced_outboxes: HashSet::new(),
             choices: BTreeMap::new(),
             last_identity: ReplicaIdentity::Default,
             reported_keyless: HashSet::new(),
@@ -66,10 +63,12 @@ impl StreamTables {
 
     /// Processes a table description from the stream. Pass the answer to the returned lookup to [`Self::set_parent_and_key_from_catalog`].
     /// `is_reread` says that its transaction was processed before. An operator may have given that table up since.
+    /// With `checks_catalog`, an outbox always needs a lookup.
     pub(super) fn register_relation(
         &mut self,
         relation: &RelationMessage<'_>,
         is_reread: bool,
+        checks_catalog: bool,
     ) -> Option<CatalogLookup> {
         let name = RelationName::from_table(self.relations.register_relation(relation));
         let selection = self.table_role(&name);
@@ -84,22 +83,16 @@ impl StreamTables {
                 if !is_reread {
                     self.known.outboxes.insert(relation.id, name);
                 }
-                self.lacks_outbox_key(relation.id)
+                checks_catalog || self.lacks_outbox_key(relation.id)
             }
             Some(SelectedAs::Table) => relation.identity == ReplicaIdentity::Full,
             None => self.selector.selects_any_table(),
         };
-        let old_name = self.known.outboxes.get(&relation.id).filter(|_| selection.is_none());
-        needs_catalog.then(|| CatalogLookup::Table(relation.id, old_name.cloned()))
+        needs_catalog.then_some(CatalogLookup::Table(relation.id))
     }
 
     /// Takes the catalog's entry for the relation that was described last; `None` if it was dropped.
     pub(super) fn set_parent_and_key_from_catalog(&mut self, id: u32, entry: Option<&CatalogEntry>) {
-        if entry.is_some_and(|entry| entry.is_old_name_taken) {
-            self.replaced_outboxes.insert(id);
-        } else {
-            self.replaced_outboxes.remove(&id);
-        }
         if let Some(TableChoice::Unselected) = self.choices.get(&id)
             && let Some((parent, choice)) = self.find_selected_ancestor(id, entry)
         {

@@ -59,6 +59,7 @@ fn start() -> PostgresPosition {
         landmark: None,
         read_by: None,
         horizons: None,
+        compared: None,
     }
 }
 

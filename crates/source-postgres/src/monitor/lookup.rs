@@ -13,8 +13,8 @@ use crate::publication::journal;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum CatalogLookup {
-    /// Asks for the catalog entry of the table with this id. A renamed outbox comes with its old name.
-    Table(u32, Option<RelationName>),
+    /// Asks for the catalog entry of the table with this id.
+    Table(u32),
     /// Asks for the UTF-8 form of these characters.
     Characters(Vec<Character>),
     /// Whether the publication's owner wrote this transaction to add a table.
@@ -39,8 +39,6 @@ pub(crate) struct CatalogEntry {
     pub(crate) primary_key: Vec<String>,
     /// The table's ancestors, the nearest first.
     pub(crate) ancestors: Vec<RelationName>,
-    /// Whether another table has the name that this one had as an outbox.
-    pub(crate) is_old_name_taken: bool,
 }
 
 /// The stream's handle for sending catalog lookups to the monitor.
@@ -52,6 +50,8 @@ pub(crate) type LookupRequests = mpsc::Receiver<LookupRequest>;
 #[derive(Debug)]
 pub(crate) struct LookupRequest {
     lookup: CatalogLookup,
+    /// Whether the monitor must first report the changes of the catalog.
+    pub(super) checks_catalog: bool,
     answer: oneshot::Sender<Result<LookupAnswer, PostgresError>>,
 }
 
@@ -64,9 +64,22 @@ pub(crate) fn channel() -> (CatalogLookupSender, LookupRequests) {
 impl CatalogLookupSender {
     /// # Errors
     /// The server reports a permanent error. After a connection failure, the lookup is retried instead.
-    pub(crate) async fn request_lookup(&self, lookup: CatalogLookup) -> Result<LookupAnswer, PostgresError> {
+    pub(crate) async fn request_lookup(
+        &self,
+        lookup: CatalogLookup,
+        checks_catalog: bool,
+    ) -> Result<LookupAnswer, PostgresError> {
         let (answer, answered) = oneshot::channel();
-        if self.0.send(LookupRequest { lookup, answer }).await.is_err() {
+        if self
+            .0
+            .send(LookupRequest {
+                lookup,
+                checks_catalog,
+                answer,
+            })
+            .await
+            .is_err()
+        {
             return Err(PostgresError::Client(PostgresClientError::Closed));
         }
         answered
@@ -83,11 +96,9 @@ impl LookupRequest {
         publication: &str,
     ) -> Result<(), (Self, PostgresError)> {
         let found = match &self.lookup {
-            CatalogLookup::Table(relation, old_name) => {
-                query_catalog_entry(control, *relation, old_name.as_ref(), publication)
-                    .await
-                    .map(|entry| LookupAnswer::Table(*relation, entry))
-            }
+            CatalogLookup::Table(relation) => query_catalog_entry(control, *relation, publication)
+                .await
+                .map(|entry| LookupAnswer::Table(*relation, entry)),
             CatalogLookup::Characters(wanted) => convert_characters_to_utf8(control, wanted)
                 .await
                 .map(LookupAnswer::Characters),
@@ -114,7 +125,6 @@ WHERE c.oid = $1 AND c.relispartition AND p.pubname = $2 AND p.pubviaroot AND ag
 async fn query_catalog_entry(
     control: &ControlConnection,
     relation: u32,
-    old_name: Option<&RelationName>,
     publication: &str,
 ) -> Result<Option<CatalogEntry>, PostgresError> {
     const ACTION: &str = "read the primary key and the parent tables of a table";
@@ -134,15 +144,6 @@ async fn query_catalog_entry(
             .query_rows(ACTION, ATTACHED_LATER, &[&relation, &publication])
             .await?
             .is_empty();
-    let mut is_old_name_taken = false;
-    if let Some(RelationName { schema, name }) = old_name {
-        let sql = "SELECT FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace \
-                   WHERE nspname = $1 AND relname = $2 AND relkind IN ('r', 'p') AND c.oid <> $3";
-        is_old_name_taken = !control
-            .query_rows(ACTION, sql, &[schema, name, &relation])
-            .await?
-            .is_empty();
-    }
     let ancestors = ancestors.iter().filter(|_| !is_attached_later).map(|row| {
         Ok(RelationName {
             schema: column_value(row, 0, ACTION)?,
@@ -152,7 +153,6 @@ async fn query_catalog_entry(
     Ok(Some(CatalogEntry {
         primary_key: column_value(own, 2, ACTION)?,
         ancestors: ancestors.collect::<Result<_, PostgresError>>()?,
-        is_old_name_taken,
     }))
 }
 

@@ -10,7 +10,7 @@ pub(crate) mod lookup;
 pub(crate) mod outbox_size;
 pub(crate) mod replay_slot;
 pub(crate) mod standby;
-mod table_watch;
+pub(crate) mod table_watch;
 
 use std::collections::BTreeSet;
 use std::future::pending;
@@ -18,7 +18,7 @@ use std::time::Duration;
 
 use large_transaction::LargeTransactionWatch;
 use lookup::{LookupRequest, LookupRequests};
-use table_watch::TableCoverageWatch;
+use table_watch::{CatalogMoments, TableCoverageWatch};
 use tailpost_clients::postgres::PostgresClientError;
 use tailpost_core::position::{Lsn, PublicationRevision};
 use tailpost_core::report::{Diagnosis, log_failure};
@@ -34,6 +34,7 @@ use tokio_util::sync::CancellationToken;
 use super::connection::control::{ControlConnection, WalsenderState};
 use super::error::PostgresError;
 use super::publication::adoption::TableAdopter;
+use super::publication::moments::SeenCatalog;
 use super::stream::starter::ReplicationStarter;
 use super::stream::synchronous;
 
@@ -68,6 +69,10 @@ pub(crate) struct PostgresObservation {
     pub(crate) revision: Option<PublicationRevision>,
     /// The outboxes at that comparison.
     pub(crate) outbox_ids: BTreeSet<u32>,
+    /// The end of the log before that comparison.
+    pub(crate) catalog_checked: Lsn,
+    /// Counts those comparisons.
+    pub(crate) catalog_looks: u64,
 }
 
 /// The state that the stream shares with the monitor.
@@ -99,8 +104,9 @@ pub(crate) struct PostgresMonitor {
     pub(crate) selector: ChangeSelector,
     pub(crate) source_status: SourceStatus,
     pub(crate) report: TableCoverageReport,
-    /// The publication's state when the stream started.
-    pub(crate) revision: Option<PublicationRevision>,
+    /// The catalog when the stream started.
+    pub(crate) seen: SeenCatalog,
+    pub(crate) moments: CatalogMoments,
     pub(crate) stream: watch::Receiver<StreamState>,
     pub(crate) horizons: Option<HorizonWatch>,
     pub(crate) progress_timeout: Duration,
@@ -119,7 +125,8 @@ impl PostgresMonitor {
             config, endpoint, tls, ..
         } = &self.starter;
         let (mut tables, adopting) = TableCoverageWatch::new(
-            self.revision,
+            self.seen.clone(),
+            self.moments.clone(),
             TableAdopter {
                 starter: &self.starter,
                 selector: &self.selector,
@@ -195,7 +202,11 @@ impl PostgresMonitor {
                 }
                 Ok(()) = stream.changed() => self.allow_confirm_unless_sync_standby(&control, observed, &mut warned).await,
                 request = asked.next_lookup_request() => {
-                    let answered = request.query_and_answer(&control, &self.starter.config.publication).await;
+                    let checked = if request.checks_catalog { check_catalog(&control, observed, tables).await } else { Ok(()) };
+                    let answered = match checked {
+                        Ok(()) => request.query_and_answer(&control, &self.starter.config.publication).await,
+                        Err(error) => Err((request, error)),
+                    };
                     answered.map_err(|(request, error)| {
                         asked.open = Some(request);
                         error
@@ -244,7 +255,6 @@ impl PostgresMonitor {
         tables: &mut TableCoverageWatch<'_>,
         decoding: &mut LargeTransactionWatch<'_>,
     ) -> Result<(), PostgresError> {
-        horizon::report_open_transactions(control, self.horizons.as_ref()).await?;
         let end = control.query_log_end().await?;
         self.source_status.set_log_files(vec![end.into()]);
         if let Some(slot) = control.query_slot(&self.starter.config.slot).await? {
@@ -283,13 +293,36 @@ impl PostgresMonitor {
         }
         self.report
             .report_replica(&self.source_status, stopped, self.progress_timeout);
-        tables.poll_publication_coverage(control).await?;
-        observed.send_modify(|observed| {
-            observed.revision = tables.revision;
-            observed.outbox_ids.clone_from(&tables.outbox_ids);
-        });
+        check_catalog_after(end, control, observed, tables).await?;
+        if tables.allows_horizon() {
+            horizon::report_open_transactions(control, self.horizons.as_ref()).await?;
+        }
         Ok(())
     }
+}
+
+async fn check_catalog(
+    control: &ControlConnection,
+    observed: &watch::Sender<PostgresObservation>,
+    tables: &mut TableCoverageWatch<'_>,
+) -> Result<(), PostgresError> {
+    check_catalog_after(control.query_log_end().await?, control, observed, tables).await
+}
+
+/// The stream gets the catalog's moments before it sees the state that follows them.
+async fn check_catalog_after(
+    log_end: Lsn,
+    control: &ControlConnection,
+    observed: &watch::Sender<PostgresObservation>,
+    tables: &mut TableCoverageWatch<'_>,
+) -> Result<(), PostgresError> {
+    tables.poll_publication_coverage(control).await?;
+    observed.send_modify(|observed| {
+        (observed.revision, observed.catalog_checked) = (tables.seen.revision, log_end);
+        observed.outbox_ids.clone_from(&tables.outbox_ids);
+        observed.catalog_looks += 1;
+    });
+    Ok(())
 }
 
 /// The stream's unanswered catalog lookups.

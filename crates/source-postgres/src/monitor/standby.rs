@@ -42,7 +42,7 @@ pub(crate) async fn query_stopped_standby(
 
 /// A stream from a standby goes on through a promotion, of that standby or of its primary, and never says so. The answer
 /// can be older than the stream, until the standby's next restartpoint. `None` if the server refuses the question.
-pub(super) async fn query_timeline(control: &ControlConnection) -> Result<Option<u32>, PostgresError> {
+pub(crate) async fn query_timeline(control: &ControlConnection) -> Result<Option<u32>, PostgresError> {
     const ACTION: &str = "ask the standby for its timeline";
     const TIMELINE: &str = "
 SELECT CASE WHEN pg_is_in_recovery()

@@ -12,8 +12,10 @@ use tailpost_clients::tls;
 use tailpost_config as config;
 use tailpost_core::report::finding::Finding;
 use tailpost_core::report::{Failure, RecoveryAction, diagnosis};
+use tailpost_source::SourceError;
 use tailpost_source::table_coverage::StoppedReplica;
 use tailpost_source::{PipelineIdentity, PositionOrTraces};
+use tailpost_sql::comparison::find_open_gap;
 
 use super::connection::client::ReplicationClient;
 use super::connection::control::{ControlConnection, check_target_session_attrs};
@@ -139,11 +141,12 @@ async fn check_server(
         server: &identify_system(&mut client).await?,
     };
     let connect = Box::pin(ReplicationClient::connect(&config.dsn, endpoint, tls));
-    if let Err(error) =
-        start::add_slot_findings(ownership_check, (client, connect), slot.as_ref(), beginning, findings).await
-    {
+    let checked =
+        start::add_slot_findings(ownership_check, (client, connect), slot.as_ref(), beginning, findings).await;
+    let gap = beginning.and_then(|beginning| find_open_gap(beginning.from.as_ref()?, false));
+    if let Some(error) = checked.err().map(SourceError::from).or(gap.map(SourceError::from)) {
         let rows = PostgresSource::new(config).into_rows();
-        findings.extend(Box::pin(backfill::check_halt(&rows, identity, "slot", error.into(), beginning)).await);
+        findings.extend(Box::pin(backfill::check_halt(&rows, identity, "slot", error, beginning)).await);
     }
     Ok(())
 }

@@ -6,6 +6,7 @@ use tailpost_core::report::finding::Finding;
 use tailpost_core::report::{Failure, RecoveryAction, diagnosis};
 use tailpost_source::PositionOrTraces;
 use tailpost_source::select::ChangeSelector;
+use tailpost_sql::comparison::Moment;
 
 use crate::connection::client::ReplicationClient;
 use crate::connection::control::SlotFacts;
@@ -51,8 +52,17 @@ pub(super) async fn add_slot_findings(
             .check_ownership(from, beginning.traces.found.clone(), wanted.recovery)
             .await?;
         findings.extend(admission.approved_start.findings());
-        let risk = coverage.missed_rows_warning(admission.revision, admission.selected.as_ref());
+        let risk = coverage.missed_rows_warning(admission.seen.revision, admission.selected.as_ref());
         findings.extend(risk.map(|text| Finding::warning("publication", text)));
+        for moment in coverage.moments_since(&admission.seen, admission.selected.as_ref()) {
+            if let (Moment::Evidence { table, evidence, .. }, None) = (moment, reader) {
+                let text = format!(
+                    "the next start halts if the log may lack rows of `{table}`: {}",
+                    evidence.cause
+                );
+                findings.push(Finding::warning("publication", text));
+            }
+        }
         if let (None, Some(slot)) = (from, slot) {
             wanted.start = ownership_check.choose_start_in_slot(slot, &admission, connect).await?;
             findings.extend((config.start == PostgresStart::Latest && wanted.start != PostgresStart::Latest).then(|| {

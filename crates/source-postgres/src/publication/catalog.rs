@@ -158,6 +158,8 @@ impl PublishedTable {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct TableFacts {
     pub(crate) oid: u32,
+    /// The transaction that last altered the table.
+    pub(super) version: u32,
     pub(crate) name: RelationName,
     pub(crate) partitioned: bool,
     pub(super) is_partition: bool,
@@ -233,7 +235,8 @@ impl MatchedRelations {
                ARRAY(SELECT attname::text FROM pg_attribute WHERE attrelid = c.oid AND attnum > 0 AND NOT attisdropped ORDER BY attnum), \
                ARRAY(SELECT attname::text FROM pg_attribute JOIN pg_type t ON t.oid = atttypid \
                  WHERE attrelid = c.oid AND attnum > 0 AND 'oid'::regtype IN (t.oid, t.typbasetype)), \
-               pg_get_userbyid(c.relowner)::text, EXISTS (SELECT FROM pg_attribute WHERE attrelid = c.oid AND attgenerated = 's') \
+               pg_get_userbyid(c.relowner)::text, EXISTS (SELECT FROM pg_attribute WHERE attrelid = c.oid AND attgenerated = 's'), \
+               c.xmin::text::oid \
              FROM wanted JOIN pg_class c USING (oid) JOIN pg_namespace n ON n.oid = c.relnamespace, \
              LATERAL (SELECT coalesce(array_agg(attname::text), '{{}}') AS names, coalesce(array_agg(attnum), '{{}}') AS numbers \
                FROM pg_attribute WHERE attrelid = c.oid AND NOT attisdropped AND {unpublished}) g, \
@@ -272,6 +275,7 @@ impl MatchedRelations {
                 large_objects: column_value(row, 13, ACTION)?,
                 owner: column_value(row, 14, ACTION)?,
                 has_generated_column: column_value(row, 15, ACTION)?,
+                version: column_value(row, 16, ACTION)?,
             });
         }
         tables.retain(|table| table.selected_own_or_ancestor_name(selector).is_some());
@@ -361,8 +365,15 @@ impl MatchedRelations {
 /// A cheap summary that changes when a table, an index, a schema or a publication is created, renamed or dropped.
 pub(crate) async fn query_catalog_fingerprint(control: &ControlConnection) -> Result<String, PostgresError> {
     const ACTION: &str = "check the system catalog for changed tables and publications";
-    let sql = "SELECT count(*) || ' ' || sum(xmin::text::bigint) FROM (SELECT xmin FROM pg_class WHERE relpersistence <> 't' \
+    let schemas = if control.version() >= PARTS_OF_TABLES {
+        "UNION ALL SELECT xmin FROM pg_publication_namespace"
+    } else {
+        ""
+    };
+    let sql = format!(
+        "SELECT count(*) || ' ' || sum(xmin::text::bigint) FROM (SELECT xmin FROM pg_class WHERE relpersistence <> 't' \
          UNION ALL SELECT xmin FROM pg_namespace UNION ALL SELECT xmin FROM pg_inherits \
-         UNION ALL SELECT xmin FROM pg_publication UNION ALL SELECT xmin FROM pg_publication_rel) entries";
-    first_cell(&control.query_typed_rows(ACTION, sql, &[]).await?, ACTION)
+         UNION ALL SELECT xmin FROM pg_publication UNION ALL SELECT xmin FROM pg_publication_rel {schemas}) entries"
+    );
+    first_cell(&control.query_typed_rows(ACTION, &sql, &[]).await?, ACTION)
 }

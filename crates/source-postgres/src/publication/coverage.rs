@@ -170,7 +170,7 @@ impl<'a> PublicationCoverage<'a> {
         self.catalog.tables_to_publish(self.selector)
     }
 
-    fn missing_tables(&self) -> Vec<&TableFacts> {
+    pub(super) fn missing_tables(&self) -> Vec<&TableFacts> {
         let mut tables = self.tables_to_publish();
         tables.retain(|table| {
             !self.published.contains_key(&table.name)
@@ -210,7 +210,7 @@ impl<'a> PublicationCoverage<'a> {
         self.may_alter_publication() || self.publication.is_none()
     }
 
-    fn is_outbox(&self, table: &RelationName) -> bool {
+    pub(super) fn is_outbox(&self, table: &RelationName) -> bool {
         self.selector.table_role(&table.schema, &table.name) == Some(SelectedAs::Outbox)
     }
 

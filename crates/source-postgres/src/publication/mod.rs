@@ -10,6 +10,7 @@ pub(crate) mod age;
 pub(crate) mod catalog;
 mod coverage;
 pub(crate) mod journal;
+pub(crate) mod moments;
 pub(crate) mod readers;
 pub(crate) mod remembered;
 mod revision;

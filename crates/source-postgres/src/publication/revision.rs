@@ -3,6 +3,8 @@
 //! The server decodes each row with the publication as it was at that time, and says nothing about the rows that it leaves
 //! out. So a table that is taken out and put back leaves no trace in the stream. Only its entry in the catalog is new.
 
+use std::collections::BTreeSet;
+
 use tailpost_core::position::PublicationRevision;
 use tailpost_core::row::NameCase;
 use tailpost_core::scope::Scope;
@@ -73,29 +75,14 @@ impl PublicationCatalogRows {
         Ok(Some(Self { id, set_by, entries }))
     }
 
-    /// Describes a change since `before` by which rows of `tables` may be missing. `adoptions` are the transactions in which
-    /// tailpost has added tables itself.
-    fn describe_change(
-        &self,
-        before: PublicationRevision,
-        adoptions: &[u32],
-        mut tables: Vec<&TableFacts>,
-    ) -> Option<String> {
-        let new = self.entries.iter().filter(|entry| entry.id > before.newest_entry);
-        let (adopted, by_hand): (Vec<_>, Vec<_>) = new.partition(|entry| adoptions.contains(&entry.added_by));
-        tables.retain(|table| {
-            let mut late = by_hand.iter().filter(|entry| !entry.is_from_creation);
-            late.any(|entry| entry.member == table.oid || entry.schema.as_ref() == Some(&table.name.schema))
-        });
-        // tailpost sets an option itself after it has added a table.
-        let is_altered = before.set_by.is_some_and(|set_by| set_by != self.set_by) && adopted.is_empty();
-        if self.id != before.id {
-            Some("has replaced the publication that was read before".to_owned())
-        } else if !tables.is_empty() {
-            Some(format!("has been given {} anew", quoted_table_names(&tables)))
-        } else {
-            is_altered.then(|| "has been altered".to_owned())
-        }
+    pub(super) fn has_member(&self, id: u32) -> bool {
+        self.entries.iter().any(|entry| entry.member == id)
+    }
+
+    /// The numbers that change with each change of the publication.
+    pub(super) fn versions(&self) -> BTreeSet<u32> {
+        let entries = self.entries.iter().map(|entry| entry.id);
+        entries.chain([self.id, self.set_by]).collect()
     }
 }
 
@@ -110,102 +97,64 @@ impl PublicationCoverage<'_> {
         })
     }
 
-    /// A warning if the publication may have left out selected rows since it was as `before`.
-    /// `selected` is the selection of that time; `None` if it is the present one.
+    /// The entries that are newer than `before`, and whether tailpost made each to add a table with its rows.
+    fn entries_since(&self, before: PublicationRevision) -> impl Iterator<Item = (&PublicationEntry, bool)> {
+        let adoptions = self
+            .publication
+            .as_ref()
+            .map_or(&[][..], |found| &found.journal.transactions);
+        let entries = self.rows.iter().flat_map(|rows| &rows.entries);
+        let new = entries.filter(move |entry| entry.id > before.newest_entry);
+        new.map(move |entry| (entry, adoptions.contains(&entry.added_by)))
+    }
+
+    /// Whether the table may have existed outside the publication since that was as `before`.
+    pub(super) fn has_joined_since(&self, before: PublicationRevision, table: &TableFacts) -> bool {
+        let mut late =
+            (self.entries_since(before)).filter(|(entry, is_adopted)| !is_adopted && !entry.is_from_creation);
+        self.rows.as_ref().is_some_and(|rows| rows.id != before.id)
+            || late.any(|(entry, _)| entry.member == table.oid || entry.schema.as_ref() == Some(&table.name.schema))
+    }
+
+    /// A warning if the publication may have left out rows since it was as `before`. It is about the captured tables and the child
+    /// tables, which are not compared with the log. `selected` is the selection of that time; `None` if it is the present one.
     pub(crate) fn missed_rows_warning(
         &self,
         before: Option<PublicationRevision>,
         selected: Option<&Scope>,
     ) -> Option<String> {
+        self.describe_risk(before, selected, false)
+    }
+
+    pub(crate) fn describe_risk(
+        &self,
+        before: Option<PublicationRevision>,
+        selected: Option<&Scope>,
+        includes_outboxes: bool,
+    ) -> Option<String> {
         let (before, rows) = before.zip(self.rows.as_ref())?;
-        let adoptions = &self.publication.as_ref()?.journal.transactions;
         let mut tables = self.tables_to_publish();
         tables.retain(|table| {
             let RelationName { schema, name } = table
                 .selected_own_or_ancestor_name(self.selector)
                 .unwrap_or(&table.name);
-            selected.is_none_or(|selected| selected.selects_table(NameCase::Sensitive, schema, name))
+            (includes_outboxes || !self.is_outbox(&table.name))
+                && selected.is_none_or(|selected| selected.selects_table(NameCase::Sensitive, schema, name))
         });
-        let change = rows.describe_change(before, adoptions, tables)?;
+        // tailpost sets an option itself after it has added a table.
+        let is_altered = !tables.is_empty()
+            && before.set_by.is_some_and(|set_by| set_by != rows.set_by)
+            && !self.entries_since(before).any(|(_, is_adopted)| is_adopted);
+        tables.retain(|table| self.has_joined_since(before, table));
+        let change = match &tables[..] {
+            [] => is_altered.then(|| "has been altered".to_owned())?,
+            _ if rows.id != before.id => "has replaced the publication that was read before".to_owned(),
+            _ => format!("has been given {} anew", quoted_table_names(&tables)),
+        };
         Some(format!(
             "publication `{}` {change}, so events may be missing: the server sends no row that was written while the \
-             publication lacked its table or its operation. If there was such a time, send its rows with `tailpost \
-             replay --from rows --since TIME`",
+             publication lacked its table or its operation",
             self.config.publication
         ))
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    const BEFORE: PublicationRevision = PublicationRevision {
-        id: 1,
-        set_by: Some(1),
-        newest_entry: 10,
-    };
-    const OUTBOX: u32 = 50;
-    const ADOPTION: u32 = 7;
-
-    fn outbox() -> TableFacts {
-        TableFacts {
-            oid: OUTBOX,
-            name: RelationName {
-                schema: "public".into(),
-                name: "outbox".into(),
-            },
-            partitioned: false,
-            is_partition: false,
-            has_children: false,
-            ancestors: Vec::new(),
-            identified: true,
-            owned: true,
-            owner: "app".to_owned(),
-            has_generated_column: false,
-            unlogged: None,
-            columns: Vec::new(),
-            generated: Vec::new(),
-            large_objects: Vec::new(),
-        }
-    }
-
-    #[test]
-    fn a_changed_publication_causes_risk_unless_it_cannot_have_missed_a_row() {
-        type Change = fn(&mut PublicationCatalogRows);
-        let add_by_hand: Change = |rows| rows.entries[0].id = 11;
-        let alter: Change = |rows| rows.set_by = 2;
-        let adopt: Change = |rows| rows.entries[0].added_by = ADOPTION;
-        let with_creation: Change = |rows| rows.entries[0].is_from_creation = true;
-        let other_table: Change = |rows| rows.entries[0].member = OUTBOX + 1;
-        let own_schema: Change = |rows| rows.entries[0].schema = Some("public".to_owned());
-        let cases: &[(&[Change], Option<&str>)] = &[
-            (&[], None),
-            (&[|rows| rows.id = 2], Some("has replaced")),
-            (&[alter], Some("has been altered")),
-            (&[add_by_hand], Some("has been given")),
-            (&[add_by_hand, with_creation], None),
-            (&[add_by_hand, other_table], None),
-            (&[add_by_hand, other_table, own_schema], Some("has been given")),
-            (&[add_by_hand, adopt, alter], None),
-        ];
-        for (number, (changes, expected)) in cases.iter().enumerate() {
-            let entry = PublicationEntry {
-                id: 10,
-                member: OUTBOX,
-                schema: None,
-                added_by: 1,
-                is_from_creation: false,
-            };
-            let mut rows = PublicationCatalogRows {
-                id: 1,
-                set_by: 1,
-                entries: vec![entry],
-            };
-            changes.iter().for_each(|change| change(&mut rows));
-            let found = rows.describe_change(BEFORE, &[ADOPTION], vec![&outbox()]);
-            let beginning = found.as_deref().map(|text| &text[..expected.map_or(0, str::len)]);
-            assert_eq!(beginning, *expected, "case {number}: {found:?}");
-        }
     }
 }

@@ -6,9 +6,7 @@ use tailpost_clients::postgres::PostgresClientError;
 use tailpost_clients::postgres::login::application_name;
 use tailpost_config as config;
 use tailpost_config::PostgresStart;
-use tailpost_core::position::{
-    Landmark, LogPosition, Lsn, Position, PostgresPosition, PublicationRevision, SlotIdentity,
-};
+use tailpost_core::position::{Landmark, LogPosition, Lsn, Position, PostgresPosition, SlotIdentity};
 use tailpost_core::report::{Diagnosis, log_failure};
 use tailpost_core::scope::Scope;
 use tailpost_source::RecoveryOverride;
@@ -24,6 +22,7 @@ use crate::connection::client::ReplicationClient;
 use crate::connection::control::{ControlConnection, SlotFacts, column_value, first_cell};
 use crate::error::PostgresError;
 use crate::publication::age::check_publication_predates_slot;
+use crate::publication::moments::SeenCatalog;
 use crate::publication::readers;
 use crate::publication::remembered::WatchedOutboxes;
 
@@ -46,8 +45,8 @@ pub(crate) struct SlotAdmission {
     pub(crate) reached: Option<Lsn>,
     /// A description of the gap that the operator accepted, if any.
     pub(crate) gap: Option<Diagnosis>,
-    /// The publication's state when the pipeline last looked.
-    pub(crate) revision: Option<PublicationRevision>,
+    /// The catalog when the pipeline last looked.
+    pub(crate) seen: SeenCatalog,
     /// The patterns of that time.
     pub(crate) selected: Option<Scope>,
     /// The tables that the pipeline has read as outboxes.
@@ -118,9 +117,7 @@ impl<'a> SlotOwnershipCheck<'a> {
             has_run: runs.own.first().map(|trace| trace.place.to_string()),
             reached: rules.last_known_position(&runs).map(|last| last.position),
             gap: None,
-            revision: earlier_slot
-                .and_then(|slot| slot.revision)
-                .filter(|_| !self.identity.is_temporary_reader()),
+            seen: SeenCatalog::of_earlier_run(earlier_slot, from, &own, self.identity),
             selected: evidence
                 .and_then(OwnerEvidence::reader_identity)
                 .map(|earlier| earlier.last_run_patterns().clone()),

@@ -13,6 +13,7 @@ use tailpost_core::status::SourceStatus;
 use tailpost_source::backfill_plan::BackfillPlan;
 use tailpost_source::select::ChangeSelector;
 use tailpost_source::{LogChannel, PositionOrTraces, RecoveryOverride, SourceError, checkpoint_to_source_position};
+use tailpost_sql::comparison::Moment;
 
 use super::decision::{catch_up_with_copied_slot, describe_accepted_gap};
 use super::long_wait::{IdleConnection, StartStep};
@@ -29,6 +30,7 @@ use crate::error::PostgresError;
 use crate::monitor::{horizon, replay_slot};
 use crate::publication::adoption::TableAdopter;
 use crate::publication::age::check_publication_predates_slot;
+use crate::publication::moments::SeenCatalog;
 use crate::publication::{PublicationCoverage, readers};
 use crate::stream::socket::ReplicationSocket;
 use crate::stream::starter::ReplicationStarter;
@@ -56,6 +58,9 @@ pub(crate) struct StreamStart {
     pub(crate) gap: Option<Diagnosis>,
     /// The earlier patterns that the pipeline file lacks.
     pub(crate) left_out: Scope,
+    /// The changes of the catalog since the last run, and the catalog after them.
+    pub(crate) moments: Vec<Moment>,
+    pub(crate) seen: SeenCatalog,
     /// Whether the stream starts at the slot's position although `start` is `latest`.
     pub(crate) is_against_start: bool,
     pub(crate) facts: DatabaseFacts,
@@ -324,7 +329,10 @@ impl StreamOpener<'_> {
         for warning in notice.flatten().into_iter().chain(risk.map(Diagnosis::from)) {
             log_failure!(warn, warning);
         }
-        let applying = self.apply_admission(reached, admission, &coverage, gap.is_some(), &mut position);
+        let moments = coverage.moments_since(&admission.seen, admission.selected.as_ref());
+        let seen = coverage.to_seen_catalog(&admission.seen);
+        let has_gap = gap.is_some() || position.compared.as_ref().is_some_and(|compared| compared.has_gap());
+        let applying = self.apply_admission(reached, admission, &coverage, has_gap, &mut position);
         let (left_out, earlier_outboxes) = Box::pin(applying).await;
         if let Some(read_by) = position.read_by.as_mut().map(Arc::make_mut) {
             // After a gap, the slot may be another one with the same name.
@@ -344,6 +352,8 @@ impl StreamOpener<'_> {
             recovery,
             gap,
             left_out,
+            moments,
+            seen,
             is_against_start: config.start == PostgresStart::Latest && wanted.start != PostgresStart::Latest,
             facts: DatabaseFacts {
                 encoding: starter.encoding,
@@ -380,6 +390,7 @@ impl StreamOpener<'_> {
             .await?;
         // A refill sends the rows that the publication may have left out.
         let before = admission
+            .seen
             .revision
             .filter(|_| !admission.approved_start.recovery.is_refill());
         let risk = coverage.missed_rows_warning(before, admission.selected.as_ref());

@@ -21,7 +21,11 @@ impl WalStream {
     ) -> Result<bool, PostgresError> {
         loop {
             let full = self.assembler.event_count() >= BATCH_EVENTS || self.assembler.buffered_bytes() >= batch_bytes;
-            if full || self.assembler.pending_catalog_lookup().is_some() || self.must_restart() {
+            if full
+                || self.assembler.pending_catalog_lookup().is_some()
+                || !self.assembler.moments.is_empty()
+                || self.must_restart()
+            {
                 return Ok(true);
             }
             if self.discard > 0 {

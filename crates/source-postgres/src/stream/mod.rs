@@ -24,7 +24,8 @@ use tailpost_core::position::{EventPosition, Lsn};
 use tailpost_core::report::{Failure, log_failure};
 use tailpost_core::status::SourceEvidence;
 use tailpost_core::time::timer::sleep_until_or_forever;
-use tailpost_source::{LogChannel, TableCoverageReport};
+use tailpost_source::{LogChannel, SourceError, TableCoverageReport};
+use tailpost_sql::comparison::RowComparison;
 use tokio::sync::watch;
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval, sleep};
 
@@ -33,6 +34,7 @@ use super::assemble::PgoutputAssembler;
 use super::connection::control::{WalsenderState, is_slot_lost_or_at_risk};
 use super::error::PostgresError;
 use super::monitor::lookup::{CatalogLookup, CatalogLookupSender};
+use super::monitor::table_watch::CatalogMoments;
 use super::monitor::{PostgresObservation, StreamState};
 
 /// After this much silence, the server is asked for a reply. After three times as much, the connection counts as dead
@@ -66,6 +68,10 @@ pub(crate) struct WalStream {
     link: ReplicationSocket,
     assembler: PgoutputAssembler,
     lookups: CatalogLookupSender,
+    comparison: RowComparison,
+    moments: CatalogMoments,
+    /// The monitor's number of the catalog that the position has.
+    catalog_looks: u64,
     /// The number of bytes of an oversized frame that remain to be discarded.
     discard: u64,
     message_limit: u64,
@@ -117,6 +123,9 @@ impl WalStream {
             link,
             assembler,
             lookups,
+            comparison: RowComparison::default(),
+            moments: CatalogMoments::default(),
+            catalog_looks: 0,
             discard: 0,
             message_limit,
             confirmations: LsnConfirmationState::new(state),
@@ -141,6 +150,14 @@ impl WalStream {
         }
     }
 
+    pub(crate) fn with_comparison(self, comparison: RowComparison, moments: CatalogMoments) -> Self {
+        Self {
+            comparison,
+            moments,
+            ..self
+        }
+    }
+
     /// Streams until stopped, or until the LSN in `options.until`. Then waits until the last position is saved,
     /// confirms it, and closes the connection cleanly.
     pub(crate) async fn run(
@@ -148,19 +165,17 @@ impl WalStream {
         log: &mut LogChannel,
         mut observed: watch::Receiver<PostgresObservation>,
         options: &WalStreamOptions,
-    ) -> Result<WalStreamEnd, PostgresError> {
-        let end = loop {
+    ) -> Result<WalStreamEnd, SourceError> {
+        let end = 'stream: loop {
             // A parse error is returned only after the events before it are sent to the relay.
             let parsed = self.parse_buffered_frames(options, log.batches.batch_bytes_during_backlog());
             if let Err(error @ PostgresError::OtherLog { .. }) = parsed {
                 // Free the slot now, because a start with `--accept-gap` reads it again at once.
                 self.link.close().await;
-                return Err(error);
+                return Err(error.into());
             }
             self.report_stream_started_or_resumed(log);
-            if let Some(revision) = observed.borrow().revision {
-                self.assembler.record_publication_revision(revision);
-            }
+            self.follow_catalog(&observed, log);
             for renamed in self.assembler.take_renamed_outboxes() {
                 options
                     .report
@@ -181,11 +196,28 @@ impl WalStream {
                 && let Some(batch) = self.assembler.take_batch()
             {
                 self.warn_if_start_latest_is_ignored(&batch, options);
+                self.comparison.push(batch, log);
+            }
+            for moment in mem::take(&mut self.assembler.moments) {
+                self.comparison.note(moment, log);
+            }
+            loop {
+                let batch = match self.comparison.pop(log) {
+                    Ok(Some(batch)) => batch,
+                    Ok(None) if !self.comparison.must_wait(parsed.is_err()) => break,
+                    Ok(None) if self.await_comparison(log).await? => continue,
+                    Ok(None) => break 'stream WalStreamEnd::Stopped,
+                    Err(error) => {
+                        // Free the slot now, because a refill or the next stream takes it at once.
+                        self.link.close().await;
+                        return Err(error);
+                    }
+                };
                 match self.send_batch(batch, log, &mut observed, options).await? {
                     BatchSendOutcome::Done => self.progress.reset_stall_timer(),
-                    BatchSendOutcome::Stopped => break WalStreamEnd::Stopped,
+                    BatchSendOutcome::Stopped => break 'stream WalStreamEnd::Stopped,
                     BatchSendOutcome::GivenUp { batch, error } => {
-                        return self.disconnect_then_send_batch(batch, *error, log).await;
+                        return Ok(self.disconnect_then_send_batch(batch, *error, log).await?);
                     }
                 }
                 self.handed = Instant::now();
@@ -204,7 +236,7 @@ impl WalStream {
             if more {
                 continue;
             }
-            if reached {
+            if reached && self.comparison.finish() {
                 break WalStreamEnd::Reached;
             }
             tokio::select! {
@@ -216,7 +248,6 @@ impl WalStream {
                     self.confirm_allowed_position(log, &observed).await?;
                     log.batches.send_new_horizon();
                     let observed = observed.borrow();
-                    self.assembler.store_outbox_oids_in_position(&observed.outbox_ids);
                     self.assembler.follow_timeline(observed.timeline);
                     // Only a new poll has a new log end. The monitor also signals when it merely allows a confirmation.
                     if mem::replace(&mut self.observed_at, observed.at) != observed.at {
@@ -224,6 +255,7 @@ impl WalStream {
                     }
                 }
                 _ = self.status_timer.tick() => self.run_periodic_checks(&observed, log, options).await?,
+                () = self.comparison.wait() => {}
                 () = sleep_until_or_forever(gathers), if gathers.is_some() => {}
                 read = self.link.read(self.discard, self.assembler.lag(), log.batches.batch_bytes_during_backlog()) => {
                     read?;
@@ -238,6 +270,35 @@ impl WalStream {
         Ok(end)
     }
 
+    /// Puts the catalog's latest state into the position. The comparison learns of its changes before a batch has that position.
+    fn follow_catalog(&mut self, observed: &watch::Receiver<PostgresObservation>, log: &LogChannel) {
+        let observed = observed.borrow();
+        if let Some(revision) = observed.revision {
+            self.assembler.record_publication_revision(revision);
+        }
+        if let Some(checked) = &mut self.assembler.catalog_checked {
+            *checked = observed.catalog_checked.max(*checked);
+        }
+        if mem::replace(&mut self.catalog_looks, observed.catalog_looks) != observed.catalog_looks {
+            self.assembler.store_outbox_oids_in_position(&observed.outbox_ids);
+        }
+        for moment in self.moments.take() {
+            self.comparison.note(moment, log);
+        }
+        self.comparison.note_catalog_checked(observed.catalog_checked.into());
+    }
+
+    /// Waits for the database's answer to the comparison. Returns false if the stream is stopped first.
+    async fn await_comparison(&mut self, log: &LogChannel) -> Result<bool, PostgresError> {
+        tokio::select! {
+            biased; // a stop ends the wait, and the held batches will be read again
+            () = log.stop.cancelled() => return Ok(false),
+            () = self.comparison.wait() => {}
+            _ = self.status_timer.tick() => self.send_status(false).await?,
+        }
+        Ok(true)
+    }
+
     /// Waits for the answer to a catalog lookup, and keeps sending status updates to the server meanwhile.
     async fn await_catalog_lookup(
         &mut self,
@@ -245,7 +306,9 @@ impl WalStream {
         log: &mut LogChannel,
         observed: &mut watch::Receiver<PostgresObservation>,
     ) -> Result<ControlFlow<WalStreamEnd>, PostgresError> {
-        let asking = self.lookups.request_lookup(lookup);
+        let asking = self
+            .lookups
+            .request_lookup(lookup, self.assembler.is_ahead_of_catalog());
         tokio::pin!(asking);
         let long = sleep(LONG_QUESTION);
         tokio::pin!(long);

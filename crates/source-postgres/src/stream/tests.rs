@@ -59,6 +59,7 @@ fn start(room: usize) -> Peer {
         landmark: None,
         read_by: None,
         horizons: None,
+        compared: None,
     };
     let selector = ChangeSelector::from_patterns(vec![PrefixPattern::parse("outbox").unwrap()], vec![], vec![]);
     let started = BackendConnection {
@@ -107,7 +108,8 @@ fn start(room: usize) -> Peer {
             report: TableCoverageReport::default(),
             starter: None,
         };
-        stream.run(&mut log, observed_receiver, &options).await
+        let ended = Box::pin(stream.run(&mut log, observed_receiver, &options)).await;
+        ended.map_err(|error| error.into_own().unwrap())
     });
     Peer {
         server,

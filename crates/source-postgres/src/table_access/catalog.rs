@@ -32,7 +32,10 @@ SELECT c.oid, row_security_active(c.oid) AS hides_rows,
     ARRAY(SELECT a.attname::text
           FROM pg_index i, unnest((i.indkey::int2[])[0:i.indnkeyatts - 1]) WITH ORDINALITY k(number, place), pg_attribute a
           WHERE i.indrelid = c.oid AND i.indisprimary AND a.attrelid = c.oid AND a.attnum = k.number ORDER BY k.place) AS key,
-    coalesce(filled.names, '{}'), coalesce(filled.defaults, '{}'), coalesce(filled.counted_in_blocks, '{}')
+    coalesce(filled.names, '{}'), coalesce(filled.defaults, '{}'), coalesce(filled.counted_in_blocks, '{}'),
+    ARRAY(SELECT a.attname::text FROM pg_index i JOIN pg_attribute a ON (a.attrelid, a.attnum) = (i.indrelid, i.indkey[0])
+          WHERE i.indrelid = c.oid AND i.indisvalid AND i.indpred IS NULL
+          AND pg_index_column_has_property(i.indexrelid, 1, 'orderable') IS NOT FALSE) AS indexed
 FROM pg_class c, LATERAL (
     SELECT array_agg(a.attname::text) AS names, array_agg(pg_get_expr(f.adbin, f.adrelid)) AS defaults,
         array_agg(a.attname::text) FILTER (WHERE EXISTS (
@@ -52,6 +55,8 @@ struct TableTraits {
     defaults: HashMap<String, Option<String>>,
     /// The columns whose sequence gives its numbers out in blocks.
     counted_in_blocks: Vec<String>,
+    /// The columns with which an index begins.
+    indexed: Vec<String>,
 }
 
 impl TableTraits {
@@ -64,6 +69,7 @@ impl TableTraits {
             key: column_value(row, 3, ACTION)?,
             defaults: names.into_iter().zip(defaults).collect(),
             counted_in_blocks: column_value(row, 6, ACTION)?,
+            indexed: column_value(row, 7, ACTION)?,
         })
     }
 }
@@ -189,6 +195,7 @@ fn describe_table(
         selected: quote_identifier(&column.name),
         is_widened: false,
         follows_updates: false,
+        is_indexed: traits.indexed.contains(&column.name),
         default: traits.defaults.get(&column.name).cloned().flatten(),
         usable_as: match column.kind {
             ColumnKind::Json => ColumnUse::Nothing,
@@ -204,6 +211,7 @@ fn describe_table(
     TableDescription {
         dialect: SqlDialect::Postgres,
         name: name.to_string().into(),
+        id: Some(family.parent.oid),
         quoted: name.quoted(),
         partitions: family.children.iter().map(|child| child.name.to_string()).collect(),
         selection,

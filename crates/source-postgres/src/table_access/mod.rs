@@ -20,7 +20,8 @@ use tailpost_core::position::{DatabaseKind, LogCoordinates, LogPosition, Positio
 use tailpost_source::select::ChangeSelector;
 use tailpost_source::{LogEnd, SourceError, SqlDialect, TableError};
 use tailpost_sql::{
-    Partitions, QueryRow, RowUpdate, SqlConnection, TableDescription, TimeColumn, UpdateRules, WriteOutcome,
+    Partitions, QueryRow, RowUpdate, SqlConnection, SqlDatabase, TableConnection, TableDescription, TimeColumn,
+    UpdateRules, WriteOutcome,
 };
 use tokio::time::sleep;
 
@@ -28,6 +29,7 @@ use super::connection::client::TEXT_SETTINGS;
 use super::connection::control::{ControlConnection, column_value, first_cell, parse_lsn};
 use super::connection::server_choice::{ConnectedServer, UsableServerSearch};
 use super::error::PostgresError;
+use super::monitor::standby;
 use super::publication::PublicationCoverage;
 use super::stream::starter::ReplicationStarter;
 
@@ -74,15 +76,19 @@ impl PostgresTableConnection {
             database,
             ..
         } = reached;
-        Ok(Self {
+        Ok(Self::new(control, starter, database, in_recovery))
+    }
+
+    fn new(control: ControlConnection, starter: ReplicationStarter, database: String, is_standby: bool) -> Self {
+        Self {
             control,
             starter,
             database,
-            is_standby: in_recovery,
+            is_standby,
             is_in_snapshot: false,
             query_time_limit: Duration::ZERO,
             shapes: HashMap::new(),
-        })
+        }
     }
 
     /// Begins a transaction in which values have the same text as in the log. The statements return no rows.
@@ -109,6 +115,23 @@ impl PostgresTableConnection {
             self.control.execute(READ, "ROLLBACK").await?;
         }
         read.map(drop)
+    }
+}
+
+/// Connects to the server of a running stream, and takes none of its WAL senders.
+#[async_trait]
+impl SqlDatabase for ReplicationStarter {
+    async fn connect_to_tables(&self) -> Result<TableConnection, SourceError> {
+        let control = ControlConnection::connect(&self.config.dsn, &self.endpoint, &self.tls).await?;
+        let (database, is_standby) = (control.query_database_name().await?, control.is_in_recovery().await?);
+        let mut starter = self.clone();
+        // A standby can follow a promotion while the stream runs.
+        if is_standby && let Some(timeline) = standby::query_timeline(&control).await? {
+            starter.server.timeline = timeline.max(starter.server.timeline);
+        }
+        Ok(Box::new(PostgresTableConnection::new(
+            control, starter, database, is_standby,
+        )))
     }
 }
 
@@ -333,6 +356,12 @@ impl SqlConnection for PostgresTableConnection {
                 .await?
                 .tables_awaiting_copy(),
         )
+    }
+
+    async fn list_tables_outside_log(&mut self) -> Result<Vec<String>, SourceError> {
+        let selector = ChangeSelector::for_postgres(&self.starter.config);
+        let coverage = PublicationCoverage::read(&self.control, &self.starter.config, &selector).await?;
+        Ok(Vec::from_iter(coverage.tables_outside_log()))
     }
 
     fn partitions(&self) -> Option<&dyn Partitions> {

@@ -43,7 +43,9 @@ fn is_small_position_advance(from: &Position, to: &Position) -> bool {
         Position::Mysql(position) => position.partial.is_empty() && position.reread.is_none(),
         Position::Mongodb(_) | Position::Backfill(_) | Position::InRow(_) => false,
     };
-    let has_same_facts = from.reader_identity() == to.reader_identity() && from.horizons() == to.horizons();
+    let has_same_facts = from.reader_identity() == to.reader_identity()
+        && from.horizons() == to.horizons()
+        && from.compared_outboxes() == to.compared_outboxes();
     let from = from.log_coordinates();
     let to = to.log_coordinates();
     is_complete && has_same_facts && from.file == to.file && from.offset.abs_diff(to.offset) < STEP_BYTES

@@ -18,6 +18,15 @@ pub enum LogEnd {
 }
 
 impl LogEnd {
+    /// `None` for an oplog.
+    pub fn coordinates(&self) -> Option<LogCoordinates> {
+        match self {
+            Self::Wal { lsn, .. } => Some((*lsn).into()),
+            Self::Binlog { place, .. } => Some(*place),
+            Self::Oplog(_) => None,
+        }
+    }
+
     /// Whether a reader at `position` has read everything before this place. `None` if the position is in another log.
     pub fn is_reached_at(&self, position: &Position) -> Option<bool> {
         match (self, position) {

@@ -29,6 +29,8 @@ pub enum GapKind {
     LostLog,
     /// The log may be another one, or the pipeline does not know how far it had read.
     OtherLog,
+    /// The server has kept its log, but that log lacks rows of an outbox.
+    MissedRows,
 }
 
 impl Fault {

@@ -7,7 +7,7 @@ use tailpost_core::delivery::DeliveryError;
 use tailpost_core::report::plural::{agree, count_of};
 use tailpost_core::report::{ACCOUNT, Diagnosis, Failure, RecoveryAction};
 
-use super::{Fault, Remedies, SourceError};
+use super::{Fault, GapKind, Remedies, SourceError};
 
 #[derive(Debug, thiserror::Error, Failure)]
 #[recovery(self.fault().action)]
@@ -88,6 +88,19 @@ pub enum TableError {
     #[error("the server writes no GTIDs, so a snapshot cannot be placed in its binlog")]
     #[remedy("set gtid_mode = ON and enforce_gtid_consistency = ON")]
     NoGtids,
+    #[error("{description}")]
+    #[remedy("{}", self.remedies())]
+    Missed { description: String },
+    #[error(
+        "table `{table}` was dropped and has come back with old rows, as from a restored dump. Their events may have \
+         been delivered"
+    )]
+    #[remedy("{}", self.remedies())]
+    Restored { table: String },
+    #[error("the log is read again, because the comparison with the outbox's rows had to read far ahead")]
+    ReadAhead,
+    #[error("the comparison with the outbox's rows got no answer for {} s", waited.as_secs())]
+    ComparisonTimeout { waited: Duration },
     #[error("no row can bring back {events}")]
     NoRows { events: String },
     #[error("rows were written while the refill began, so the gap is examined again")]
@@ -177,7 +190,10 @@ impl TableError {
                 Fault::RETRY.of_setup()
             }
             Self::Stalled { .. } => Fault::new(RecoveryAction::RetryWhenThereIsRoom).of_setup(),
-            Self::OtherOrder { .. } | Self::OtherChoice => Fault::HALT,
+            Self::ReadAhead => Fault::new(RecoveryAction::RetryWhenThereIsRoom),
+            Self::ComparisonTimeout { .. } => Fault::RETRY.of_setup(),
+            Self::Missed { .. } => Fault::gap(GapKind::MissedRows),
+            Self::OtherOrder { .. } | Self::OtherChoice | Self::Restored { .. } => Fault::HALT,
             Self::Sealed
             | Self::Unread { .. }
             | Self::Abandoned
@@ -242,6 +258,12 @@ impl TableError {
             Self::Gone { .. } => remedies
                 .with_advice("give it that name again")
                 .with_accept_gap("a backfill goes on without its remaining rows if you start once with --accept-gap"),
+            Self::Missed { .. } => remedies.with_accept_gap(
+                "send the missing events in another way, and start once with --accept-gap to go on without them",
+            ),
+            Self::Restored { .. } => remedies
+                .with_advice("to send the old rows, start once with --refill")
+                .with_accept_gap("to skip them, and send only the newer rows, start once with --accept-gap"),
             Self::Sealed => remedies
                 .with_advice("restore the key")
                 .with_from_slot("or start once with --from-slot to begin the backfill anew"),

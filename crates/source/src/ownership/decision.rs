@@ -155,7 +155,6 @@ impl StartFacts<'_> {
             publication_changed_us: earlier.publication_changed_us,
             skipped_until_us: earlier.skipped_until_us.clone(),
             // The source fills these fields from `ApprovedStart::last_run`.
-            reused_outbox_names: BTreeSet::new(),
             outbox_ids: BTreeSet::new(),
             renamed_outboxes: BTreeMap::new(),
         }

@@ -125,6 +125,8 @@ struct ReportedFaults {
     awaited: BTreeSet<String>,
     /// Losses that no later comparison can see. They stand until the process ends.
     losses: BTreeSet<Diagnosis>,
+    /// The rows that a comparison with the log has found, until an operator's flag answers them.
+    missed_rows: Option<Diagnosis>,
     /// The state of a stopped replica, and since when it has had that state.
     replica_stopped: Option<(String, Instant)>,
     /// Set once the replica has been stopped for too long.
@@ -234,6 +236,24 @@ impl TableCoverageReport {
         self.report_missed_events(source_status, text);
     }
 
+    /// Sets or clears the alert about rows that the log did not bring.
+    pub fn report_missed_rows(&self, source_status: &SourceStatus, text: Option<Diagnosis>) {
+        let mut reported = self.lock();
+        if reported.missed_rows != text {
+            reported.missed_rows = text;
+            reported.publish_to_status(source_status);
+        }
+    }
+
+    /// The selected tables at the last comparison with the server, as `schema.table`.
+    pub fn selected_tables(&self) -> BTreeSet<String> {
+        self.lock()
+            .last
+            .as_ref()
+            .map(|last| last.tables.clone())
+            .unwrap_or_default()
+    }
+
     /// Reports events that were missed. The pipeline stays not ready until an operator restarts it.
     pub fn report_missed_events(&self, source_status: &SourceStatus, text: Diagnosis) {
         let mut reported = self.lock();
@@ -264,7 +284,13 @@ impl ReportedFaults {
                 faults.push(text);
             }
         }
-        faults.extend(self.losses.iter().chain(&self.replica_fault).cloned());
+        faults.extend(
+            self.losses
+                .iter()
+                .chain(&self.missed_rows)
+                .chain(&self.replica_fault)
+                .cloned(),
+        );
         for fault in faults.iter().filter(|fault| !self.faults.contains(fault)) {
             log_failure!(error, diagnosis!("not captured: {fault}"));
         }

@@ -1,11 +1,10 @@
 //! Decides about a row in a table that was an outbox, and has a name that the pipeline does not select. Does no I/O.
 //!
-//! A rename alone is harmless, because it is the usual way to retire a table. Only a later INSERT halts the pipeline. If a
-//! selected table has taken the old name, as in an online schema change, the events go there, and the row is only reported.
+//! A rename alone is harmless, because it is the usual way to retire a table. Only a later INSERT halts the pipeline.
 //!
 //! PostgreSQL's log has no DDL, so its source follows the tables by their OIDs instead of [`RenamedOutboxes`].
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use tailpost_core::position::ReaderIdentity;
@@ -80,8 +79,6 @@ impl RenamedRowPolicy {
 pub struct RenamedOutboxes {
     /// The old names, by the new ones.
     old_names: BTreeMap<String, String>,
-    /// The old names that another table has taken.
-    reused_names: BTreeSet<String>,
     pub policy: RenamedRowPolicy,
     /// Whether `--accept-gap` is still unused. It then releases the first table that would halt the pipeline.
     may_release: bool,
@@ -100,7 +97,6 @@ impl RenamedOutboxes {
         let has_flag = start.accept_gap_applies_to_former_outboxes(has_gap);
         let mut renamed = Self {
             old_names: history.renamed_outboxes.clone(),
-            reused_names: history.reused_outbox_names.clone(),
             may_release: has_flag,
             ..Self::default()
         };
@@ -130,9 +126,7 @@ impl RenamedOutboxes {
     pub fn note_rename(&mut self, from: &str, to: &str, is_outbox: bool, is_watched: bool) -> bool {
         let old_name = self.old_names.remove(from);
         let old_name = is_outbox.then(|| from.to_owned()).or(old_name);
-        self.reused_names.remove(from);
         self.old_names.remove(to);
-        self.note_existing_table(to);
         let Some(old_name) = old_name.filter(|_| is_watched) else {
             return false;
         };
@@ -144,15 +138,8 @@ impl RenamedOutboxes {
         true
     }
 
-    pub fn note_existing_table(&mut self, name: &str) {
-        if self.old_names.values().any(|old_name| old_name == name) {
-            self.reused_names.insert(name.to_owned());
-        }
-    }
-
     pub fn note_dropped_tables(&mut self, is_dropped: impl Fn(&str) -> bool) {
         self.old_names.retain(|name, _| !is_dropped(name));
-        self.reused_names.retain(|name| !is_dropped(name));
     }
 
     /// Judges an INSERT into a table that the pipeline does not select, and records a skipped row in `read_by`.
@@ -178,7 +165,7 @@ impl RenamedOutboxes {
                 (self.may_release, self.released) = (false, Some(table.to_owned()));
                 self.store_in(read_by);
             }
-            Some(before) if self.policy == RenamedRowPolicy::Report || self.reused_names.contains(before) => {
+            Some(before) if self.policy == RenamedRowPolicy::Report => {
                 let renamed = RenamedOutbox {
                     before: before.clone(),
                     now: table.to_owned(),
@@ -205,15 +192,13 @@ impl RenamedOutboxes {
 
     /// The first row under the new name may come after a restart.
     pub fn store_in(&mut self, read_by: &mut Option<Arc<ReaderIdentity>>) {
-        self.reused_names
-            .retain(|name| self.old_names.values().any(|old_name| old_name == name));
         if let Some(read_by) = read_by
-            && (read_by.history.renamed_outboxes != self.old_names
-                || read_by.history.reused_outbox_names != self.reused_names)
+            && read_by.history.renamed_outboxes != self.old_names
         {
-            let history = &mut Arc::make_mut(read_by).history;
-            history.renamed_outboxes.clone_from(&self.old_names);
-            history.reused_outbox_names.clone_from(&self.reused_names);
+            Arc::make_mut(read_by)
+                .history
+                .renamed_outboxes
+                .clone_from(&self.old_names);
         }
     }
 }
@@ -229,7 +214,7 @@ pub fn warn_former_outbox_is_not_published(table: &str) {
 mod tests {
     use super::*;
 
-    /// Each step is `FROM>TO`, `+CREATED` or `-DROPPED`. The pipeline selects only `outbox`.
+    /// Each step is `FROM>TO` or `-DROPPED`. The pipeline selects only `outbox`.
     fn after(steps: &str) -> RenamedOutboxes {
         let mut renamed = RenamedOutboxes {
             policy: RenamedRowPolicy::Halt,
@@ -238,7 +223,6 @@ mod tests {
         for step in steps.split(' ') {
             match (step.split_once('>'), step.split_at(1)) {
                 (Some((from, to)), _) => drop(renamed.note_rename(from, to, from == "outbox", to != "outbox")),
-                (None, ("+", name)) => renamed.note_existing_table(name),
                 (None, (_, name)) => renamed.note_dropped_tables(|table| table == name),
             }
             renamed.store_in(&mut None);
@@ -247,33 +231,24 @@ mod tests {
     }
 
     #[test]
-    fn a_row_halts_unless_another_table_has_the_old_name() {
-        for (steps, halts, is_reported) in [
-            ("outbox>moved", true, false),
-            ("outbox>between between>moved", true, false),
-            ("outbox>moved +moved", true, false),
-            ("outbox>moved +outbox", false, true),
-            ("outbox>moved copy>outbox", false, true),
-            ("outbox>moved +outbox -outbox", true, false),
-            ("outbox>moved +outbox outbox>other", true, false),
-            ("outbox>old +outbox -old outbox>moved", true, false),
-            ("outbox>moved -moved +moved", false, false),
-            ("outbox>moved moved>outbox +moved", false, false),
-            ("other>moved", false, false),
+    fn a_row_halts_as_long_as_the_former_outbox_exists() {
+        for (steps, halts) in [
+            ("outbox>moved", true),
+            ("outbox>between between>moved", true),
+            ("outbox>moved copy>outbox", true),
+            ("outbox>old -old outbox>moved", true),
+            ("outbox>moved -moved", false),
+            ("outbox>moved moved>outbox", false),
+            ("other>moved", false),
         ] {
-            let mut renamed = after(steps);
-            assert_eq!(
-                renamed.judge_insert("moved", true, 0, &mut None).is_err(),
-                halts,
-                "{steps}"
-            );
-            assert_eq!(!renamed.take_unreported().is_empty(), is_reported, "{steps}");
+            let judged = after(steps).judge_insert("moved", true, 0, &mut None);
+            assert_eq!(judged.is_err(), halts, "{steps}");
         }
     }
 
     #[test]
     fn the_flag_releases_one_table_and_only_for_a_row_that_can_have_caused_the_halt() {
-        let mut renamed = after("outbox>first +outbox outbox>second");
+        let mut renamed = after("outbox>first outbox>second");
         renamed.may_release = true;
         let mut passes = |table, is_old| renamed.judge_insert(table, is_old, 0, &mut None).is_ok();
         assert!(!passes("first", false));

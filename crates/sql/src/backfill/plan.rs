@@ -13,7 +13,7 @@ use tailpost_source::{SourceError, TableError};
 use super::order::RowOrder;
 use crate::backfill::replay::build_wanted_rows_condition;
 use crate::refill::migration::has_rows_older_than_counter;
-use crate::refill::rows::uncertain_rows_condition;
+use crate::refill::rows::{is_complete, uncertain_rows_condition};
 use crate::{TableConnection, TableDescription, TableMarks, TimeColumn, join_with_and};
 
 const NAME_THE_TIME: &str = "name the column with the event's time in `columns.timestamp` of the outbox processor, or \
@@ -122,6 +122,7 @@ pub(crate) fn choose_tables(
                 scope.includes_table(stored.table.name_case, &stored.table.schema, &stored.table.name)
             })
             && cursor.is_none_or(|cursor| stored.name >= cursor.table)
+            && !matches!(&plan.purpose, BackfillPurpose::Refill(_, before) if is_complete(stored, before))
             && (plan.replay_settings().is_none() || stored.selection == SelectedAs::Outbox)
     });
     Ok(tables)
@@ -169,7 +170,7 @@ pub(super) async fn plan_table(
         (None, None) => match &plan.purpose {
             BackfillPurpose::Refill(pipeline, before) => {
                 let time = time.ok();
-                let uncertain = uncertain_rows_condition(&table, time.as_ref(), marks.as_ref(), before);
+                let uncertain = uncertain_rows_condition(&table, time.as_ref(), marks.as_ref(), before)?;
                 let order_by = named_order(pipeline, |pattern| pattern_matches_table(pattern, &table));
                 (time, uncertain, order_by)
             }

@@ -3,12 +3,15 @@
 pub(crate) mod migration;
 pub(crate) mod rows;
 
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
 use migration::{before_bound_despite_migration, is_altered_after};
 use rows::is_dated_by_server;
 use tailpost_backfill::refill::risks::{OutboxOutlook, OutboxTraits, OutboxWords, RowsToRefill, TableEvidence};
 use tailpost_backfill::refill::survey::{MAY_MISS_TABLES, PipelinePast, RefillOutlook, RefillSurvey};
 use tailpost_config::pipeline::find_column;
-use tailpost_core::position::{HighestKeys, Horizon, LogCoordinates, Position, RowsBeforeGap};
+use tailpost_core::position::{HighestKeys, Horizon, LogCoordinates, Position, RefilledOutbox, RowsBeforeGap};
 use tailpost_core::report::{Diagnosis, Failure, diagnosis};
 use tailpost_source::backfill_plan::named_order;
 use tailpost_source::error::GapKind;
@@ -17,6 +20,8 @@ use tailpost_source::{SourceError, SqlDialect, TableError};
 
 use super::backfill::plan::{TableToBackfill, pattern_matches_table};
 use crate::backfill::plan::{check_order_ambiguity, plan_tables};
+use crate::comparison::name_in_log;
+use crate::comparison::queries::query_highest_value;
 use crate::{ColumnUse, TableConnection, TableDescription, TimeColumn};
 
 const POSTGRES: OutboxWords = OutboxWords {
@@ -28,16 +33,51 @@ const MYSQL: OutboxWords = OutboxWords {
     how_to_order: "add the column `seq BIGINT AUTO_INCREMENT UNIQUE`, which orders all later rows",
 };
 
+/// The outboxes with rows that the log did not bring.
+fn missed_outboxes(past: PipelinePast<'_>) -> BTreeMap<Arc<str>, RefilledOutbox> {
+    let compared = past.saved.and_then(Position::compared_outboxes);
+    let missed = compared.into_iter().flat_map(|compared| compared.missed_rows());
+    let refilled = missed.map(|(name, table, missed)| {
+        let refilled = RefilledOutbox {
+            is_new: table.is_new,
+            first: missed.first.clone(),
+            highest: None,
+        };
+        (Arc::clone(name), refilled)
+    });
+    refilled.collect()
+}
+
 /// Fails if the rows cannot fill a gap.
-async fn list_outboxes(connection: &mut TableConnection) -> Result<Vec<TableDescription>, SourceError> {
+async fn list_outboxes(
+    connection: &mut TableConnection,
+    past: PipelinePast<'_>,
+) -> Result<Vec<TableDescription>, SourceError> {
     let no_rows = |events: String| Err(TableError::NoRows { events }.into());
-    if let Some(table) = connection.find_table_without_storage().await? {
+    let missed = missed_outboxes(past);
+    let is_in_gap =
+        |name: &String| !past.has_whole_log() || missed.keys().any(|missed| missed.eq_ignore_ascii_case(name));
+    if let Some(table) = connection.find_table_without_storage().await?.filter(is_in_gap) {
         return no_rows(format!("the events of the BLACKHOLE table `{table}`"));
     }
     connection.require_snapshot_support()?;
-    let tables = connection.list_tables().await?;
-    if let Some(table) = connection.list_tables_hidden_from_user(&tables).await?.pop() {
+    let mut tables = connection.list_tables().await?;
+    if let Some(table) = connection
+        .list_tables_hidden_from_user(&tables)
+        .await?
+        .into_iter()
+        .find(is_in_gap)
+    {
         return Err(TableError::Hidden { table }.into());
+    }
+    if past.has_whole_log() {
+        tables.retain(|table| missed.contains_key(&name_in_log(&table.table)));
+        let is_seen = |name: &&Arc<str>| tables.iter().any(|table| name_in_log(&table.table) == **name);
+        if let Some(name) = missed.keys().find(|name| !is_seen(name)) {
+            return no_rows(format!(
+                "the events of `{name}`, which keeps no rows that the DSN's user can see"
+            ));
+        }
     }
     if tables.is_empty() {
         return no_rows("the events, because the DSN's user sees no outbox table".to_owned());
@@ -81,13 +121,25 @@ pub(crate) async fn survey_gap(
     mut connection: TableConnection,
     past: PipelinePast<'_>,
 ) -> Result<RefillSurvey, SourceError> {
-    let tables = list_outboxes(&mut connection).await?;
+    let tables = list_outboxes(&mut connection, past).await?;
     let mut survey = RefillSurvey {
         may_miss_tables: !connection.warnings_of_unseen_matches().await?.is_empty(),
         ..RefillSurvey::default()
     };
     if let Some(saved) = past.saved {
         (survey.before, survey.is_same_history) = find_rows_before_gap(&mut connection, past, saved, &tables).await?;
+    }
+    (survey.before.missed, survey.before.has_whole_log) = (missed_outboxes(past), past.has_whole_log());
+    if past.has_whole_log() {
+        (survey.is_same_history, survey.may_miss_tables) = (true, false);
+        survey.log_end = connection.query_log_end().await?.coordinates();
+    }
+    for table in &tables {
+        if let Some(missed) = survey.before.missed.get_mut(&name_in_log(&table.table))
+            && let Some((column, _)) = &missed.first
+        {
+            missed.highest = query_highest_value(&mut connection, table, column).await?;
+        }
     }
     let (mut highest_keys, mut empty_tables) = (HighestKeys::default(), 0);
     for table in with_progress("reading the highest keys", &tables) {
@@ -220,6 +272,7 @@ async fn find_rows_before_gap(
             time_us: Some(horizon.time_us).filter(|_| !horizons.distrusts_times),
             xid: horizon.xid,
             keys: horizon.keys.clone(),
+            ..RowsBeforeGap::default()
         });
         interrupted.clone().or(reached).unwrap_or_default()
     };
@@ -248,7 +301,7 @@ pub(crate) async fn look_ahead(
     mut connection: TableConnection,
     past: PipelinePast<'_>,
 ) -> Result<RefillOutlook, SourceError> {
-    let tables = list_outboxes(&mut connection).await?;
+    let tables = list_outboxes(&mut connection, past).await?;
     let mut outlook = RefillOutlook::default();
     if !connection.warnings_of_unseen_matches().await?.is_empty() {
         let text = diagnosis!("{MAY_MISS_TABLES}").with_remedy("grant SELECT on their whole database");

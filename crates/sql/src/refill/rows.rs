@@ -6,9 +6,11 @@ use jiff::{SignedDuration, Timestamp};
 use tailpost_backfill::refill::bounds::RowBound;
 use tailpost_core::position::RowsBeforeGap;
 use tailpost_core::row::CellValue;
-use tailpost_source::{SourceError, TimeRange};
+use tailpost_source::{SourceError, TableError, TimeRange};
 
 use crate::backfill::plan::TableToBackfill;
+use crate::comparison::column::sql_literal;
+use crate::comparison::name_in_log;
 use crate::{ColumnUse, TableConnection, TableDescription, TableMarks, TimeColumn, join_with_and};
 
 /// No zone is further from UTC.
@@ -16,8 +18,33 @@ const FURTHEST_ZONE: SignedDuration = SignedDuration::from_hours(14);
 /// The application's clock may be this far ahead of ours.
 const CLOCK_SKEW: SignedDuration = SignedDuration::from_mins(10);
 
+/// Whether the log has all rows of the table, so that the refill leaves it alone.
+pub(crate) fn is_complete(table: &TableDescription, before: &RowsBeforeGap) -> bool {
+    before.has_whole_log && !before.missed.contains_key(&name_in_log(&table.table))
+}
+
 /// The SQL condition for the rows that may be missing; `None` if any row may be missing.
 pub(crate) fn uncertain_rows_condition(
+    table: &TableDescription,
+    time: Option<&TimeColumn>,
+    marks: Option<&TableMarks>,
+    before: &RowsBeforeGap,
+) -> Result<Option<String>, TableError> {
+    let after_horizon = after_horizon_condition(table, time, marks, before);
+    let missed = before.missed.get(&name_in_log(&table.table));
+    let Some((column, first)) = missed.and_then(|missed| missed.first.as_ref()) else {
+        return Ok(after_horizon.filter(|_| missed.is_none_or(|missed| !missed.is_new)));
+    };
+    let quoted = &table.columns[table.column_index(&column.name, "restore that column")?].quoted;
+    let from_first = format!("{quoted} >= {}", sql_literal(column, *first));
+    Ok(if before.has_whole_log {
+        Some(from_first)
+    } else {
+        after_horizon.map(|lost| format!("({lost}) OR {from_first}"))
+    })
+}
+
+fn after_horizon_condition(
     table: &TableDescription,
     time: Option<&TimeColumn>,
     marks: Option<&TableMarks>,

@@ -65,6 +65,7 @@ mod tests {
             landmark: None,
             read_by: None,
             horizons: None,
+            compared: None,
         });
         file.write(&position).unwrap();
         assert_eq!(file.read(), Some(position));

@@ -13,6 +13,7 @@ fn position(done: u64) -> Position {
         landmark: None,
         read_by: None,
         horizons: None,
+        compared: None,
     })
 }
 

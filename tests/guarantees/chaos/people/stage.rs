@@ -11,6 +11,7 @@ use super::Servers;
 use super::ledger::{Ledger, Outbox};
 use crate::support::faults::disk_copy::DiskCopy;
 use crate::support::kafka::Kafka;
+use crate::support::relay::COMPARE_INTERVAL;
 use crate::support::relay::Relay;
 use crate::support::{Bed, DEADLINE, Event, eventually};
 
@@ -109,7 +110,7 @@ impl<'a> Stage<'a> {
         };
         Self {
             servers,
-            relay: bed.relay(""),
+            relay: bed.relay("").env(COMPARE_INTERVAL, "2000"),
             story: vec![format!("seed {seed} on {:?} begins with {file:?}", servers.db)],
             bed,
             file,

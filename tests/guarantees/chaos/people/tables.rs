@@ -10,6 +10,7 @@ use super::stage::Store;
 use super::{Servers, remedies, table_deeds};
 use crate::support::beds::kept_rows;
 use crate::support::kafka::Reader;
+use crate::support::relay::COMPARE_INTERVAL;
 use crate::support::relay::Relay;
 use crate::support::{Bed, DEADLINE, Db, EditText, eventually, found};
 
@@ -89,7 +90,7 @@ impl TableStage {
                 "id: k1,",
                 &format!("id: k1, exactly_once: {},", matches!(store, Store::ExactlyOnce(_))),
             );
-        let mut relay = bed.relay(&pipeline);
+        let mut relay = bed.relay(&pipeline).env(COMPARE_INTERVAL, "2000");
         relay.expect_error("not captured");
         Self {
             relay,

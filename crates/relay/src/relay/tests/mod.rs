@@ -331,6 +331,7 @@ fn batch(numbers: std::ops::RangeInclusive<u64>, invalid: Option<u64>) -> LogBat
             landmark: None,
             read_by: None,
             horizons: None,
+            compared: None,
         }),
         more_follows: false,
     }

@@ -63,6 +63,7 @@ fn place(change: u64) -> Position {
         landmark: None,
         read_by: None,
         horizons: None,
+        compared: None,
     })
 }
 

@@ -17,6 +17,7 @@ fn position(base: u64) -> Position {
         landmark: None,
         read_by: None,
         horizons: None,
+        compared: None,
     })
 }
 

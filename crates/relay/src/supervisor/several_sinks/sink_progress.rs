@@ -177,6 +177,7 @@ mod tests {
             landmark: None,
             read_by: None,
             horizons: None,
+            compared: None,
         })
     }
 

@@ -327,6 +327,10 @@ impl BinlogTables {
         Ok(())
     }
 
+    pub(crate) fn selects_captured_tables(&self) -> bool {
+        self.selector.selects_any_ordinary_table()
+    }
+
     pub(crate) fn name_case(&self) -> NameCase {
         self.selector.name_case()
     }

@@ -285,6 +285,7 @@ impl Log {
             tables: None,
             read_by: None,
             horizons: None,
+            compared: None,
         }
     }
 

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use tailpost_config::{GtidStart, MysqlStart};
 use tailpost_core::position::gtid::{GtidSet, MariadbGtid, MariadbGtids};
-use tailpost_core::position::{BinlogCoordinates, ByFile, LogMark, MysqlBase, MysqlPosition};
+use tailpost_core::position::{BinlogCoordinates, ByFile, ComparedOutboxes, LogMark, MysqlBase, MysqlPosition};
 use tailpost_core::report::{Diagnosis, Failure, diagnosis};
 use tailpost_source::RecoveryOverride;
 
@@ -223,6 +223,12 @@ fn adapt_position_to_server(server: &MysqlServerInfo, saved: &MysqlPosition) -> 
         mark: LogMark::default(),
         tables,
         horizons: (saved.horizons.as_ref()).map(|horizons| horizons.moved_to_other_log(saved.place.log_coordinates())),
+        compared: saved.compared.as_deref().map(|compared| {
+            Arc::new(ComparedOutboxes {
+                answered_until: None,
+                ..compared.clone()
+            })
+        }),
         ..saved.clone()
     }
 }
@@ -457,6 +463,7 @@ fn new_position(server: &MysqlServerInfo, base: MysqlBase, place: BinlogCoordina
         tables: None,
         read_by: None,
         horizons: None,
+        compared: None,
     }
 }
 

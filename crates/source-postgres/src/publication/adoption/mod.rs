@@ -17,9 +17,10 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use tailpost_clients::backoff::Backoff;
+use tailpost_core::event::SelectedAs;
 use tailpost_core::failpoint;
 use tailpost_core::position::Lsn;
-use tailpost_core::report::{Diagnosis, Failure, RecoveryAction, diagnosis};
+use tailpost_core::report::{Diagnosis, Failure, RecoveryAction, diagnosis, log_failure};
 use tailpost_core::status::SourceStatus;
 use tailpost_source::TableCoverageReport;
 use tailpost_source::select::ChangeSelector;
@@ -292,14 +293,23 @@ impl TableAdopter<'_> {
             Err(error) if error.recovery_action() == RecoveryAction::Retry => return Err(error),
             not_copied => {
                 control.execute(ACTION, "ROLLBACK; BEGIN").await?;
-                if let Err(error) = not_copied {
-                    let text = diagnosis!(
-                        "the rows that `{}` had before it was added to the publication were not published: {}",
-                        table.selected_as,
-                        error.diagnosis()
-                    )
-                    .with_remedy("insert the missing events again, then restart tailpost");
-                    self.report.report_missed_events(self.source_status, text);
+                let RelationName { schema, name } = &table.selected_as;
+                // The stream sends the rows of an outbox by a backfill instead.
+                let is_outbox = self.selector.table_role(schema, name) == Some(SelectedAs::Outbox);
+                match not_copied {
+                    Err(error) if is_outbox && !self.report.is_dev() => {
+                        log_failure!(warn, error = error, table = %table.selected_as, "cannot copy a new table's rows into the log");
+                    }
+                    Err(error) => {
+                        let text = diagnosis!(
+                            "the rows that `{}` had before it was added to the publication were not published: {}",
+                            table.selected_as,
+                            error.diagnosis()
+                        )
+                        .with_remedy("insert the missing events again, then restart tailpost");
+                        self.report.report_missed_events(self.source_status, text);
+                    }
+                    Ok(_) => {}
                 }
                 self.record_add_table_step(control, journal, table, AdoptionStep::NotCopied)
                     .await?

@@ -126,7 +126,7 @@ fn start_latest_skips_a_readable_slot_only_if_accept_gap_has_no_other_use() {
             has_run: has_run.then(String::new),
             reached: None,
             gap: has_gap.then(Default::default),
-            revision: None,
+            seen: Default::default(),
             selected: None,
             outboxes: Default::default(),
         };

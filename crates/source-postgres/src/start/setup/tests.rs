@@ -32,6 +32,7 @@ fn saved(base: u64) -> PostgresPosition {
         landmark: None,
         read_by: None,
         horizons: None,
+        compared: None,
     }
 }
 

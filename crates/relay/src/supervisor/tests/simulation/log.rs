@@ -413,6 +413,7 @@ impl Log {
                     landmark: None,
                     read_by: None,
                     horizons: None,
+                    compared: None,
                 })
             }
             Flavor::Postgres => Position::Postgres(PostgresPosition {
@@ -431,6 +432,7 @@ impl Log {
                 landmark: None,
                 read_by: None,
                 horizons: None,
+                compared: None,
             }),
             Flavor::Mysql => {
                 let rows = self.own_rows(first..cursor.done);
@@ -480,6 +482,7 @@ impl Log {
             tables: None,
             read_by: None,
             horizons: None,
+            compared: None,
         }
     }
 }

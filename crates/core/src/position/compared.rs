@@ -1,0 +1,167 @@
+//! What a checkpoint keeps of the comparison of the outboxes' rows with the log.
+
+use std::collections::BTreeMap;
+use std::ops::Not;
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use super::{LogCoordinates, RowsBeforeGap};
+
+/// The state of the comparison at a position.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ComparedOutboxes {
+    /// The outboxes by their names in the log. Of many outboxes, only the busiest are kept.
+    pub tables: BTreeMap<Arc<str>, Arc<ComparedOutbox>>,
+    /// The last suspicious moment, while some outbox has not been compared since.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub doubt: Option<Arc<str>>,
+    /// A checksum of PostgreSQL's publication and of the selected tables.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub catalog: Option<u32>,
+    /// A refill or an operator has answered all evidence in the log before this place.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub answered_until: Option<LogCoordinates>,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ComparedOutbox {
+    /// PostgreSQL's OID of the table.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub id: Option<u32>,
+    /// Whether the table was created after the pipeline's first start, and has had no event yet.
+    #[serde(skip_serializing_if = "Not::not")]
+    pub is_new: bool,
+    /// Whether the pipeline has read a row under this name.
+    #[serde(skip_serializing_if = "Not::not")]
+    pub has_had_rows: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub column: Option<Arc<GrowingColumn>>,
+    /// `None` while nothing shows which rows the log must have brought.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub known: Option<KnownValues>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub evidence: Option<GapEvidence>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub missed: Option<MissedRows>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub comeback: Option<Comeback>,
+}
+
+/// The column by which the newer rows of an outbox are found.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct GrowingColumn {
+    pub name: String,
+    /// Whether its values are times, which count as microseconds since 1970. Otherwise they are integers.
+    #[serde(default, skip_serializing_if = "Not::not")]
+    pub is_time: bool,
+    /// The columns that tell apart the rows with one value; empty for a counter.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub key: Vec<String>,
+    /// Changes with the columns' types and the publication's row filter.
+    pub checksum: u32,
+}
+
+/// The values of the growing column whose rows were read, or are from before the comparison began.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct KnownValues {
+    /// `None` if there was no row.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub highest: Option<i64>,
+    /// The first and the last value of each range that the log has passed over.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub holes: Vec<(i64, i64)>,
+}
+
+/// A sign that the log lacks rows of an outbox. It halts the pipeline unless a comparison refutes it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct GapEvidence {
+    pub cause: Arc<str>,
+    /// Whether no comparison can refute it.
+    #[serde(default, skip_serializing_if = "Not::not")]
+    pub is_certain: bool,
+}
+
+/// Rows that the log did not bring.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct MissedRows {
+    /// 0 if there is only evidence.
+    pub count: u64,
+    /// The column and its value at which a refill begins; `None` if there is only evidence.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub first: Option<(Arc<GrowingColumn>, i64)>,
+    /// The suspicious moment, for which the pipeline halts. `None` if the rows were found later, which raises an alert.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub cause: Option<Arc<str>>,
+}
+
+/// An outbox that was dropped and created again, so that a dump may fill it. Times are microseconds since 1970.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Comeback {
+    /// No dump is expected after this commit time.
+    pub until_us: i64,
+    /// A row up to this time shows a dump.
+    pub old_us: Option<i64>,
+    /// The time of the last row before the table was dropped.
+    pub last_us: Option<i64>,
+    /// Whether the log is inside a bulk load of the table.
+    pub is_loading: bool,
+    /// Whether the former table was renamed, not dropped. The first rows of a new table then look like a bulk load, but are events.
+    pub follows_rename: bool,
+    pub old_rows: OldRows,
+    /// The end of the log when an operator decided about the old rows.
+    pub decided_at: Option<LogCoordinates>,
+}
+
+/// What becomes of the rows of a dump.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum OldRows {
+    #[default]
+    Unseen,
+    Halt,
+    Skip,
+    Send,
+}
+
+impl ComparedOutboxes {
+    pub fn missed_rows(&self) -> impl Iterator<Item = (&Arc<str>, &ComparedOutbox, &MissedRows)> {
+        let tables = self.tables.iter();
+        tables.filter_map(|(name, table)| Some((name, &**table, table.missed.as_ref()?)))
+    }
+
+    /// The outboxes that halt the pipeline because they came back with old rows.
+    pub fn restored_tables(&self) -> impl Iterator<Item = &Arc<str>> {
+        let halts = |comeback: &Comeback| comeback.old_rows == OldRows::Halt;
+        let tables = self.tables.iter();
+        tables.filter_map(move |(name, table)| table.comeback.as_ref().is_some_and(halts).then_some(name))
+    }
+
+    /// Whether a halt or an alert waits for an operator's flag.
+    pub fn has_gap(&self) -> bool {
+        self.missed_rows().next().is_some() || self.restored_tables().next().is_some()
+    }
+
+    /// Counts the rows of this refill as read. The refill's snapshot has all of the log before `log_end`.
+    pub fn note_refill(&mut self, refill: &RowsBeforeGap, log_end: Option<LogCoordinates>) {
+        self.answered_until = log_end.or(self.answered_until);
+        for (name, refilled) in &refill.missed {
+            if let Some(table) = self.tables.get_mut(name).map(Arc::make_mut) {
+                (table.missed, table.evidence, table.is_new, table.has_had_rows) = (None, None, false, true);
+                table.known = match (table.known.take(), &refilled.first) {
+                    (Some(mut known), Some((column, first))) if table.column.as_ref() == Some(column) => {
+                        known.highest = known.highest.max(refilled.highest);
+                        known.holes.retain(|(_, last)| last < first);
+                        Some(known)
+                    }
+                    _ => None,
+                };
+            }
+        }
+    }
+}

@@ -1,0 +1,95 @@
+//! Describes the gaps that a comparison has found, and applies an operator's flag to them. This module does no I/O.
+
+use std::sync::Arc;
+
+use tailpost_core::position::{
+    Comeback, ComparedOutbox, ComparedOutboxes, LogCoordinates, MissedRows, OldRows, Position,
+};
+use tailpost_core::report::plural::count_of;
+use tailpost_core::report::{Diagnosis, diagnosis};
+use tailpost_source::TableError;
+
+use super::queries::MAX_SUSPECTS;
+use super::restore::expect_dump;
+
+/// A message names no more outboxes than this.
+const MAX_NAMED: usize = 5;
+
+/// The halt that the checkpoint holds. With `includes_alerts`, the rows that only raise an alert count too.
+pub fn find_open_gap(saved: &Position, includes_alerts: bool) -> Option<TableError> {
+    open_gap(saved.compared_outboxes()?, includes_alerts)
+}
+
+pub(super) fn open_gap(compared: &ComparedOutboxes, includes_alerts: bool) -> Option<TableError> {
+    if let Some(table) = compared.restored_tables().next() {
+        let table = table.to_string();
+        return Some(TableError::Restored { table });
+    }
+    let halts = compared.missed_rows().any(|(.., missed)| missed.cause.is_some());
+    let description = describe_missed_rows(compared).filter(|_| halts || includes_alerts)?;
+    Some(TableError::Missed { description })
+}
+
+/// `None` if no row is missed.
+pub(super) fn describe_alert(compared: &ComparedOutboxes) -> Option<Diagnosis> {
+    let description = describe_missed_rows(compared)?;
+    Some(
+        diagnosis!("{description}")
+            .with_remedy("restart once with --refill to send the missing events, or with --accept-gap to give them up"),
+    )
+}
+
+fn describe_missed_rows(compared: &ComparedOutboxes) -> Option<String> {
+    let mut lines = Vec::from_iter(
+        compared
+            .missed_rows()
+            .map(|(name, _, missed)| describe_outbox(name, missed)),
+    );
+    let more = lines.split_off(lines.len().min(MAX_NAMED)).len();
+    lines.extend((more > 0).then(|| format!("the same holds for {}", count_of(more, "more tables"))));
+    (!lines.is_empty()).then(|| lines.join("; "))
+}
+
+fn describe_outbox(name: &str, missed: &MissedRows) -> String {
+    let rows = count_of(missed.count, "rows");
+    match &missed.cause {
+        Some(cause) if missed.count == 0 => format!("the log may lack rows of `{name}`: {cause}"),
+        Some(cause) if missed.count >= MAX_SUSPECTS as u64 => {
+            format!("the log lacks at least {rows} of `{name}`: {cause}")
+        }
+        Some(cause) => format!("the log lacks {rows} of `{name}`: {cause}"),
+        None => format!("the log lacks {rows} that `{name}` has: a session may have written them without logging"),
+    }
+}
+
+/// Gives up the missed rows and all doubts. The rows that the tables have now count as read.
+pub(super) fn accept_gaps(compared: &mut ComparedOutboxes, log_end: LogCoordinates) {
+    decide_old_rows(compared, OldRows::Skip, log_end);
+    for table in compared.tables.values_mut() {
+        *table = Arc::new(ComparedOutbox {
+            id: table.id,
+            has_had_rows: table.has_had_rows,
+            comeback: table.comeback.clone(),
+            ..ComparedOutbox::default()
+        });
+    }
+    (compared.doubt, compared.catalog) = (None, None);
+    compared.answered_until = Some(log_end);
+}
+
+/// Answers the halts for restored dumps.
+pub(super) fn decide_old_rows(compared: &mut ComparedOutboxes, old_rows: OldRows, log_end: LogCoordinates) {
+    for table in compared.tables.values_mut() {
+        if let Some(halted) = table
+            .comeback
+            .clone()
+            .filter(|comeback| comeback.old_rows == OldRows::Halt)
+        {
+            Arc::make_mut(table).comeback = Some(expect_dump(Comeback {
+                old_rows,
+                decided_at: Some(log_end),
+                ..halted
+            }));
+        }
+    }
+}

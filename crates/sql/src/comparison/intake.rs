@@ -1,0 +1,241 @@
+//! Takes a stream's moments and batches, and decides when a batch may go on to the relay.
+
+use std::sync::Arc;
+
+use tailpost_core::batch::LogBatch;
+use tailpost_core::position::{Comeback, GapEvidence, LogCoordinates, OldRows, Position};
+use tailpost_core::skip::SkipReason;
+use tailpost_source::{LogChannel, TableError};
+use tokio::time::Instant;
+
+use super::held::HeldBatch;
+use super::{Comparison, Moment, fold_name, restore};
+
+const CATALOG_CHANGED: &str = "the publication or a selected table was changed";
+const TABLE_REPLACED: &str = "the table was replaced";
+
+/// Why the first held batch cannot pass.
+pub(super) enum Obstacle {
+    /// A missed row may lie before the batch's rows of this outbox.
+    Outbox(Arc<str>),
+    /// The batch lies behind a gap, or behind evidence that is not judged yet.
+    Barrier,
+}
+
+impl Comparison {
+    /// `sent` is the position after the last batch that was handed over.
+    pub(super) fn note(&mut self, moment: Moment, sent: Option<&Position>) {
+        let now = self.tick();
+        let case = self.name_case;
+        match moment {
+            Moment::Doubt(cause) => self.doubt(cause),
+            Moment::Catalog(checksum) => {
+                let earlier = self.outboxes.common().catalog;
+                if earlier != Some(checksum) {
+                    self.outboxes.common_mut().catalog = Some(checksum);
+                }
+                if earlier.is_some_and(|earlier| earlier != checksum) {
+                    self.doubt(CATALOG_CHANGED.into());
+                    self.reopen_evidence();
+                    self.schedule.compare_all_after_listing(now);
+                }
+            }
+            Moment::Evidence { table, evidence, place } => {
+                self.note_evidence(&fold_name(&table, case), evidence, place)
+            }
+            Moment::Created {
+                table,
+                id,
+                renamed_ids,
+                place,
+            } => self.note_creation(&fold_name(&table, case), (id, &renamed_ids), place, sent),
+            Moment::Replaced { table } => {
+                self.outboxes.change(&fold_name(&table, case), now).forget_rows();
+                self.schedule.outdate_listing(now);
+            }
+            // A halt saves the state of the position at which it stops.
+            Moment::Loading { table, is_loading } if self.has_comeback && !self.is_halting => {
+                let outbox = self.outboxes.change(&fold_name(&table, case), now);
+                if let Some(comeback) = &mut outbox.facts.comeback {
+                    comeback.is_loading = is_loading && !comeback.follows_rename;
+                }
+            }
+            Moment::Loading { .. } => {}
+        }
+    }
+
+    fn doubt(&mut self, cause: Arc<str>) {
+        self.doubt_at = self.clock;
+        if self.outboxes.common().doubt.as_ref() != Some(&cause) {
+            self.outboxes.common_mut().doubt = Some(cause);
+        }
+    }
+
+    /// Evidence waits while its table is outside the log. That table may be back now.
+    pub(super) fn reopen_evidence(&mut self) {
+        for (name, _) in self
+            .outboxes
+            .iter()
+            .filter(|(_, outbox)| outbox.facts.evidence.is_some())
+        {
+            self.unjudged.entry(Arc::clone(name)).or_insert(self.clock);
+        }
+    }
+
+    fn note_evidence(&mut self, name: &Arc<str>, evidence: GapEvidence, place: Option<LogCoordinates>) {
+        if place.is_some() && place <= self.outboxes.common().answered_until {
+            return;
+        }
+        self.doubt(Arc::clone(&evidence.cause));
+        let outbox = self.outboxes.change(name, self.clock);
+        if !outbox.halts() {
+            let earlier = outbox.facts.evidence.take().filter(|earlier| earlier.is_certain);
+            outbox.facts.evidence = earlier.or(Some(evidence));
+            self.unjudged.entry(Arc::clone(name)).or_insert(self.clock);
+        }
+    }
+
+    fn note_creation(
+        &mut self,
+        name: &Arc<str>,
+        (id, renamed_ids): (Option<u32>, &[u32]),
+        place: Option<LogCoordinates>,
+        sent: Option<&Position>,
+    ) {
+        let now = self.clock;
+        let read_by = self.start.as_ref().or(sent).and_then(Position::reader_identity);
+        let first_run = read_by.and_then(|read_by| read_by.history.first_run.as_ref());
+        let is_in_history = first_run.is_some_and(|run| run.outboxes.contains_key(&**name));
+        self.schedule.outdate_listing(now);
+        let outbox = self.outboxes.change(name, now);
+        let facts = &mut outbox.facts;
+        // A restart reports the same creation again.
+        let is_known = match &facts.comeback {
+            _ if id.is_some() => facts.id == id && (facts.is_new || facts.comeback.is_some()),
+            Some(comeback) => place <= comeback.decided_at,
+            None => false,
+        };
+        let is_comeback = facts.has_had_rows || is_in_history || facts.id.is_some_and(|earlier| Some(earlier) != id);
+        if is_known || !is_comeback && id.is_none() {
+            return;
+        }
+        let earlier_id = facts.id.filter(|earlier| Some(*earlier) != id).or(outbox.former_id);
+        let follows_rename = earlier_id.is_some_and(|earlier| renamed_ids.contains(&earlier));
+        (facts.id, facts.is_new, facts.evidence) = (id, !is_comeback, None);
+        if is_comeback {
+            facts.comeback = Some(restore::expect_dump(Comeback {
+                follows_rename,
+                ..Comeback::default()
+            }));
+            outbox.note_comeback();
+        } else {
+            outbox.forget_rows();
+            outbox.has_baseline = true;
+        }
+        outbox.unlisted_since = Some(now);
+        self.outboxes.has_unlisted = true;
+        self.has_comeback |= is_comeback;
+        self.unjudged.remove(name);
+        self.schedule.due.insert(Arc::clone(name));
+        if is_comeback {
+            self.doubt(TABLE_REPLACED.into());
+        }
+    }
+
+    pub(super) fn push(&mut self, mut batch: LogBatch, log: &LogChannel) {
+        let at = self.tick();
+        let spans = self.outboxes.note_rows(&batch.events, self.name_case, at);
+        self.schedule.due.extend(self.outboxes.take_crowded());
+        if self.has_comeback && self.barrier.is_none() {
+            self.stop_old_rows(&mut batch, log.batches.last_sent_position());
+        }
+        if !batch.events.is_empty() {
+            self.backlog_seen = batch.more_follows.then(Instant::now);
+        }
+        self.read_to = Some(batch.end.clone());
+        self.held.push(HeldBatch {
+            batch: Some(batch),
+            spans,
+            at,
+            doubt_at: self.doubt_at,
+        });
+    }
+
+    /// Halts at the first row of a restored dump, or skips such rows if an operator has decided so.
+    fn stop_old_rows(&mut self, batch: &mut LogBatch, sent: Option<&Position>) {
+        let (sent, mut skipped) = (sent.or(self.start.as_ref()), 0);
+        batch.events.retain(|event| {
+            let name = self.outboxes.name_of(event, self.name_case);
+            let has_come_back = |name: &Arc<str>| {
+                self.outboxes
+                    .get(name)
+                    .is_some_and(|outbox| outbox.facts.comeback.is_some())
+            };
+            let Some(name) = name.filter(has_come_back) else {
+                return true;
+            };
+            let kept = &mut self.outboxes.change(&name, self.clock).facts.comeback;
+            kept.take_if(|comeback| comeback.old_rows != OldRows::Halt && comeback.until_us < event.commit_time_us);
+            let Some(comeback) = kept else { return true };
+            if let (None, Some(sent)) = (comeback.old_us, sent) {
+                restore::set_bounds(comeback, sent, event.commit_time_us);
+            }
+            match comeback.old_rows {
+                _ if !restore::is_old_row(comeback, &self.fields, event) => true,
+                OldRows::Skip => {
+                    skipped += 1;
+                    false
+                }
+                _ => {
+                    comeback.old_rows = OldRows::Halt;
+                    (self.is_halting, self.barrier) = (true, Some(self.clock));
+                    true
+                }
+            }
+        });
+        batch.skipped.add(SkipReason::Restored, skipped);
+        if !batch.events.is_empty() || skipped > 0 {
+            self.has_comeback = self.outboxes.iter().any(|(_, outbox)| outbox.facts.comeback.is_some());
+        }
+    }
+
+    /// `None` if the first held batch may pass, or if there is none.
+    pub(super) fn find_obstacle(&mut self) -> Option<Obstacle> {
+        let held = self.held.first()?;
+        if self
+            .unjudged
+            .values()
+            .chain(&self.barrier)
+            .any(|since| held.at >= *since)
+        {
+            return Some(Obstacle::Barrier);
+        }
+        held.spans.iter().find_map(|(name, span)| {
+            let outbox = self.outboxes.get_mut(name)?;
+            let is_in_doubt = outbox.settled_at < held.doubt_at;
+            if is_in_doubt && outbox.halts() {
+                return Some(Obstacle::Barrier);
+            }
+            let top = span.map(|(_, top)| top);
+            let waits =
+                outbox.unlisted_since.is_some() || is_in_doubt && !outbox.lets_pass(top, held.at, held.doubt_at);
+            waits.then(|| Obstacle::Outbox(Arc::clone(name)))
+        })
+    }
+
+    /// Takes the first held batch. If its events were dropped, the stream ends, so that the next one reads them again.
+    pub(super) fn release(&mut self) -> Option<LogBatch> {
+        let held = self.held.pop()?;
+        for (name, span) in &held.spans {
+            let outbox = self.outboxes.change(name, self.clock);
+            outbox.note_sent(span.map(|(_, top)| top));
+            if held.batch.is_some() {
+                (outbox.facts.has_had_rows, outbox.facts.is_new) = (true, false);
+            }
+        }
+        if held.batch.is_none() {
+            self.ending = Some(TableError::ReadAhead);
+        }
+        held.batch
+    }
+}

@@ -1,0 +1,387 @@
+//! The state of the comparison for one outbox. This module does no I/O.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use tailpost_core::event::ChangeEvent;
+use tailpost_core::position::{ComparedOutbox, KnownValues, MissedRows};
+use tailpost_source::LogEnd;
+
+use super::Tick;
+use super::column::{ComparableTable, find_cells, last_point_of, point_of, value_of};
+use super::known_rows::{KnownRows, Point, Run};
+use super::queries::{FoundRows, ListedOutbox, MAX_LISTED_HOLES, RowQuestion};
+use super::rounds::MAX_FAILURES;
+
+/// A checkpoint must stay small.
+const MAX_STORED_HOLES: usize = 16;
+/// The newest rows are compared more than once, because a transaction with an earlier row may still have been open.
+const RECHECKED_RUNS: usize = 2000;
+/// After this many periodic comparisons without a new row, the old rows are no longer compared.
+const MAX_IDLE_SWEEPS: u8 = 5;
+/// An outbox with many holes is compared early after this many rows.
+const MAX_UNCOMPARED_ROWS: usize = 500_000;
+
+#[derive(Debug, Default)]
+pub(super) struct Outbox {
+    /// Its `known` is out of date: see [`Self::describe_for_checkpoint`].
+    pub(super) facts: ComparedOutbox,
+    known: KnownRows,
+    /// Whether `known` includes the rows from before the comparison began.
+    pub(super) has_baseline: bool,
+    /// The highest point that the relay has got, or that needs no event.
+    sent_top: Option<Point>,
+    /// The holes up to this point were empty at the last comparison.
+    compared_top: Option<Point>,
+    /// The last value that the table had before it was created again.
+    former: Option<i64>,
+    /// The id that a listing has replaced, perhaps before the source reports the new table.
+    pub(super) former_id: Option<u32>,
+    /// `None` if the last listing lacked the table.
+    pub(super) listed: Option<ListedOutbox>,
+    /// The table's rows wait for a listing that begins after this tick.
+    pub(super) unlisted_since: Option<Tick>,
+    pub(super) is_too_large: bool,
+    /// The number of queries that have failed since the last periodic comparison.
+    pub(super) failures: u8,
+    /// The batches before this tick need no further query.
+    pub(super) compared_at: Tick,
+    /// The doubts before this tick are answered.
+    pub(super) settled_at: Tick,
+    pub(super) round: Option<Round>,
+    pub(super) last_row_at: Tick,
+    uncompared_rows: usize,
+    idle_sweeps: u8,
+}
+
+/// One query for the unknown rows, until the log has brought them all or has reached the query's snapshot.
+#[derive(Debug)]
+pub(super) struct Round {
+    pub(super) asked_at: Tick,
+    /// The highest known point at that time.
+    top: Option<Point>,
+    /// The query has looked at every row up to this point; `None` until it is answered.
+    covers: Option<Point>,
+    pub(super) suspects: BTreeSet<Point>,
+    pub(super) is_bounded: bool,
+    pub(super) has_evidence: bool,
+    pub(super) is_truncated: bool,
+    pub(super) is_table_empty: bool,
+    pub(super) log_end: Option<LogEnd>,
+    /// When the log had reached `log_end`. A listing must then show that the table is still the same.
+    pub(super) reached_at: Option<Tick>,
+}
+
+impl Round {
+    pub(super) fn is_answered(&self) -> bool {
+        self.covers.is_some()
+    }
+}
+
+impl Outbox {
+    pub(super) fn from_stored(facts: ComparedOutbox) -> Self {
+        let mut outbox = Self::default();
+        if let (Some(column), Some(values)) = (&facts.column, &facts.known) {
+            outbox.has_baseline = true;
+            outbox.sent_top = values.highest.map(|value| last_point_of(column, value));
+            let mut first = KnownRows::BOTTOM;
+            for (from, to) in &values.holes {
+                if *from > i64::MIN + 1 {
+                    outbox.known.add((first, Point::from(*from) - 1));
+                }
+                first = Point::from(*to) + 1;
+            }
+            if let Some(top) = outbox.sent_top.filter(|top| *top >= first) {
+                outbox.known.add((first, top));
+            }
+        }
+        Self { facts, ..outbox }
+    }
+
+    /// Claims no row that is still held back, so that a restart compares that row again.
+    pub(super) fn describe_for_checkpoint(&mut self) -> ComparedOutbox {
+        let known = self
+            .facts
+            .column
+            .as_deref()
+            .filter(|_| self.has_baseline)
+            .map(|column| {
+                let (sent_top, compared_top) = (self.sent_top, self.compared_top);
+                let mut holes = Vec::new();
+                if column.key.is_empty() && self.former.is_none() {
+                    let sent = self
+                        .known
+                        .holes()
+                        .rev()
+                        .skip_while(|(first, _)| Some(*first) > sent_top);
+                    let open = sent.take_while(|(_, last)| Some(*last) > compared_top);
+                    let values = open.map(|(first, last)| (value_of(column, first), value_of(column, last)));
+                    holes.extend(values.take(MAX_STORED_HOLES));
+                    holes.reverse();
+                }
+                KnownValues {
+                    highest: sent_top.map(|point| value_of(column, point)).max(self.former),
+                    holes,
+                }
+            });
+        ComparedOutbox {
+            known,
+            ..self.facts.clone()
+        }
+    }
+
+    /// `None` if the table cannot be compared at present.
+    pub(super) fn comparable(&self) -> Option<&Arc<ComparableTable>> {
+        let is_usable =
+            self.failures < MAX_FAILURES && (!self.is_too_large || self.has_baseline && self.facts.evidence.is_some());
+        self.listed.as_ref()?.comparable.as_ref().ok().filter(|_| is_usable)
+    }
+
+    pub(super) fn apply_listing(&mut self, listed: Option<ListedOutbox>) {
+        if let Some(listed) = &listed {
+            let column = listed.comparable.as_ref().ok().map(|table| &table.column);
+            let is_other_table = self.facts.id.is_some() && self.facts.id != listed.id;
+            let has_other_column = self.facts.column.as_ref() != column;
+            // No column can hide a row of a table that was created empty.
+            let is_untouched = self.facts.column.is_none() && self.facts.is_new;
+            self.former_id = self.facts.id.filter(|_| is_other_table).or(self.former_id);
+            if is_other_table || has_other_column && !is_untouched {
+                self.forget_rows();
+            }
+            // A changed row filter explains a new entry of the publication.
+            let both = self.facts.column.as_ref().zip(column).filter(|_| !is_other_table);
+            if both.is_some_and(|(earlier, now)| earlier.name == now.name && earlier.checksum != now.checksum) {
+                self.facts.evidence.take_if(|evidence| !evidence.is_certain);
+            }
+            (self.facts.id, self.facts.column) = (listed.id, column.cloned());
+        }
+        if listed.as_ref().is_none_or(|listed| !listed.is_logged) {
+            self.round = None;
+        }
+        self.listed = listed;
+    }
+
+    /// Begins anew: the rows that the table has at the next query count as read.
+    pub(super) fn forget_rows(&mut self) {
+        (self.known, self.has_baseline) = (KnownRows::default(), false);
+        (self.sent_top, self.compared_top, self.former, self.round) = (None, None, None, None);
+    }
+
+    /// The table was created again. If it continues the values of the former table, it may hold copies of that table's rows.
+    pub(super) fn note_comeback(&mut self) {
+        let highest = self.facts.column.as_deref().zip(self.sent_top);
+        let former = highest.map(|(column, top)| value_of(column, top)).max(self.former);
+        let has_baseline = self.has_baseline;
+        self.forget_rows();
+        (self.former, self.has_baseline) = (former, has_baseline);
+    }
+
+    /// Notes inserted rows of one table. Returns their lowest and highest point; `None` if they cannot be compared.
+    pub(super) fn note_rows(&mut self, events: &[ChangeEvent]) -> Option<Run> {
+        let span = self.add_points(events);
+        if span.is_none() {
+            (self.has_baseline, self.round) = (false, None);
+        }
+        (self.uncompared_rows, self.idle_sweeps) = (self.uncompared_rows.saturating_add(events.len()), 0);
+        span
+    }
+
+    fn add_points(&mut self, events: &[ChangeEvent]) -> Option<Run> {
+        let column = self.facts.column.as_deref()?;
+        let cells = find_cells(column, events.first()?.change.inserted_row()?.0)?;
+        let mut span = (Point::MAX, Point::MIN);
+        for event in events {
+            let (_, row) = event.change.inserted_row()?;
+            let point = point_of(column, cells.iter().map_while(|at| row.values.get(*at)))?;
+            self.known.add((point, point));
+            if let Some(round) = &mut self.round {
+                round.suspects.remove(&point);
+            }
+            span = (span.0.min(point), span.1.max(point));
+        }
+        Some(span)
+    }
+
+    pub(super) fn note_sent(&mut self, top: Option<Point>) {
+        self.sent_top = self.sent_top.max(top);
+    }
+
+    /// Whether so many rows are known that a comparison must free their memory. The outbox may keep `share` runs.
+    pub(super) fn is_crowded(&mut self, share: usize) -> bool {
+        if self.known.run_count() > 8 * share {
+            self.stop_comparing_old_rows(share);
+        }
+        let has_many_holes = self.known.run_count() > MAX_LISTED_HOLES;
+        self.known.run_count() > share || has_many_holes && self.uncompared_rows > MAX_UNCOMPARED_ROWS
+    }
+
+    /// Leaves only the last `kept` runs to be compared.
+    pub(super) fn stop_comparing_old_rows(&mut self, kept: usize) {
+        if let Some(top) = self.known.highest() {
+            self.fill_old_holes(kept, top);
+        }
+        self.uncompared_rows = 0;
+    }
+
+    fn fill_old_holes(&mut self, kept: usize, top: Point) {
+        if let (Some(column), Some(end)) = (&self.facts.column, self.known.end_before_last_runs(kept, top)) {
+            self.known.fill_up_to(last_point_of(column, value_of(column, end)));
+        }
+    }
+
+    pub(super) fn note_sweep(&mut self) {
+        (self.failures, self.idle_sweeps) = (0, self.idle_sweeps.saturating_add(1));
+    }
+
+    /// Whether no missed row can lie before a batch of the tick `at`, whose highest point is `top`. The outbox is in doubt since
+    /// `doubt_at`.
+    pub(super) fn lets_pass(&mut self, top: Option<Point>, at: Tick, doubt_at: Tick) -> bool {
+        let has_evidence = self.facts.evidence.is_some();
+        let Some(top) = top.filter(|_| self.has_baseline) else {
+            return !has_evidence || self.compared_at > at;
+        };
+        let round = self.round.as_ref();
+        if round
+            .and_then(|round| round.suspects.first())
+            .is_some_and(|first| *first <= top)
+        {
+            return false;
+        }
+        let is_covered = round.is_some_and(|round| round.asked_at > doubt_at && round.covers >= Some(top));
+        let has_no_hole = self.former.is_none() && self.known.floor() >= Some(top);
+        self.compared_at > at || !has_evidence && (is_covered || has_no_hole)
+    }
+
+    /// Whether a new query may replace the open one, which then waits only for rows that no batch is held back for.
+    pub(super) fn may_ask_again(&mut self) -> bool {
+        let highest = self.known.highest();
+        self.round
+            .as_ref()
+            .is_none_or(|round| round.suspects.first().copied() > highest)
+    }
+
+    /// Begins a round. Without a baseline, its query asks only for the highest value.
+    pub(super) fn ask(
+        &mut self,
+        table: Arc<ComparableTable>,
+        at: Tick,
+        is_bounded: bool,
+        is_held: bool,
+    ) -> RowQuestion {
+        let has_evidence = self.facts.evidence.is_some();
+        self.round = Some(Round {
+            asked_at: at,
+            top: self.known.highest(),
+            covers: None,
+            suspects: BTreeSet::new(),
+            is_bounded,
+            has_evidence,
+            is_truncated: false,
+            is_table_empty: false,
+            log_end: None,
+            reached_at: None,
+        });
+        self.uncompared_rows = 0;
+        RowQuestion {
+            table,
+            known: self.has_baseline.then(|| self.known.clone()),
+            former: self.former,
+            is_bounded,
+            wants_highest: !is_held || has_evidence || !self.has_baseline || self.former.is_some(),
+            has_evidence,
+        }
+    }
+
+    /// Returns true if the table needs another query.
+    pub(super) fn apply_answer(&mut self, mut found: FoundRows) -> bool {
+        let (Some(mut round), Some(column)) = (self.round.take(), self.facts.column.clone()) else {
+            return false;
+        };
+        let highest = found.highest.map(|value| last_point_of(&column, value));
+        let former = self.former.take().map(|value| last_point_of(&column, value));
+        let inherited = if self.has_baseline {
+            former.filter(|former| highest >= Some(*former))
+        } else {
+            highest.max(round.top)
+        };
+        if let Some(top) = inherited {
+            self.known.fill_up_to(top);
+            self.note_sent(inherited);
+        }
+        if !std::mem::replace(&mut self.has_baseline, true) {
+            (self.compared_at, self.settled_at) = (round.asked_at, round.asked_at);
+            return false;
+        }
+        // The counter has begun anew, and would hide its rows behind the known ones.
+        if found.suspects.is_empty()
+            && highest.is_some()
+            && highest < self.compared_top
+            && self.facts.evidence.is_none()
+        {
+            self.forget_rows();
+            return true;
+        }
+        round.covers = match found.suspects.last() {
+            Some(last) if found.is_truncated => Some(*last),
+            _ if round.is_bounded => round.top.or(Some(Point::MIN)),
+            _ => Some(Point::MAX),
+        };
+        if round.covers >= round.top {
+            self.compared_at = round.asked_at;
+        }
+        found.suspects.retain(|point| !self.known.contains(*point));
+        self.round = Some(Round {
+            suspects: found.suspects,
+            is_truncated: found.is_truncated,
+            is_table_empty: highest.is_none(),
+            log_end: found.log_end,
+            ..round
+        });
+        false
+    }
+
+    /// Ends a round whose suspects the log has brought, or that are reported. The outbox may keep `share` runs.
+    pub(super) fn close_round(&mut self, round: &Round, share: usize) {
+        round.suspects.iter().for_each(|point| self.known.add((*point, *point)));
+        self.note_sent(round.suspects.last().copied());
+        // The query for evidence follows it at once, perhaps before the server shows the rows. So the doubt remains.
+        if round.covers == Some(Point::MAX) && !round.has_evidence {
+            self.settled_at = round.asked_at;
+        }
+        if let Some(top) = round.top.min(round.covers) {
+            let kept = match self.facts.column.as_ref() {
+                _ if self.idle_sweeps >= MAX_IDLE_SWEEPS => 0,
+                Some(column) if column.key.is_empty() => MAX_LISTED_HOLES / 2,
+                _ => RECHECKED_RUNS,
+            };
+            self.fill_old_holes(kept.min(share / 2), top);
+            self.compared_top = Some(top);
+        }
+    }
+
+    /// Records missed rows, of which `first` has the lowest point. `cause` is `None` if they only raise an alert.
+    pub(super) fn note_missed(&mut self, count: usize, first: Option<Point>, cause: Option<Arc<str>>) {
+        let first = self.facts.column.clone().zip(first);
+        let first = first.map(|(column, point)| (value_of(&column, point), column));
+        let earlier = self.facts.missed.take().unwrap_or_default();
+        // If the column has changed, the earlier rows come first anyway.
+        let first = match (earlier.first, first) {
+            (Some((column, earlier)), Some((value, own))) if own == column => Some((column, earlier.min(value))),
+            (earlier, first) => earlier.or(first.map(|(value, column)| (column, value))),
+        };
+        self.facts.missed = Some(MissedRows {
+            count: earlier.count + count as u64,
+            first,
+            cause: earlier.cause.or(cause),
+        });
+    }
+
+    /// Whether the table was in use before the evidence. A table that was just created always joins the publication anew.
+    pub(super) fn is_established(&self) -> bool {
+        !self.facts.is_new && self.facts.comeback.is_none()
+    }
+
+    pub(super) fn halts(&self) -> bool {
+        self.facts.missed.as_ref().is_some_and(|missed| missed.cause.is_some())
+    }
+}

@@ -1,0 +1,265 @@
+//! The task that asks the database for the comparison. It selects only the growing column and the key.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use tailpost_config::OutboxFields;
+use tailpost_core::event::SelectedAs;
+use tailpost_core::position::GrowingColumn;
+use tailpost_core::report::Diagnosis;
+use tailpost_core::row::CellValue;
+use tailpost_source::{LogEnd, SourceError, TableError};
+use tokio::sync::mpsc;
+use tokio::time::timeout;
+
+use super::column::{ComparableTable, last_point_of, parse_value, point_of, sql_literal, value_of};
+use super::known_rows::{KnownRows, Point};
+use super::name_in_log;
+use crate::{QueryRow, SqlDatabase, TableConnection, TableDescription, join_with_and};
+
+const QUERY_TIME_LIMIT: Duration = Duration::from_secs(10);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(20);
+const IDLE_CONNECTION_TIMEOUT: Duration = Duration::from_secs(5);
+/// A table with this many rows is not searched without an index, unless there is evidence of a gap.
+pub(super) const MAX_UNINDEXED_ROWS: u64 = 10_000;
+/// A counter's first holes are looked up one by one, and the further holes by one range.
+pub(super) const MAX_LISTED_HOLES: usize = 200;
+const MAX_READ_ROWS: usize = 2_000_000;
+pub(super) const MAX_SUSPECTS: usize = 100_000;
+
+#[derive(Debug)]
+pub(super) enum Question {
+    Listing,
+    Rows(RowQuestion),
+}
+
+#[derive(Debug)]
+pub(super) struct RowQuestion {
+    pub(super) table: Arc<ComparableTable>,
+    /// `None` to ask only for the highest value.
+    pub(super) known: Option<KnownRows>,
+    /// The last value that the table had before it was created again.
+    pub(super) former: Option<i64>,
+    /// Whether to leave out the rows beyond the known ones, which in a backlog are many.
+    pub(super) is_bounded: bool,
+    pub(super) wants_highest: bool,
+    pub(super) has_evidence: bool,
+}
+
+#[derive(Debug)]
+pub(super) enum Answer {
+    Listing(Listing),
+    Rows(FoundRows),
+    /// The table has no index for the query, and is too large without one.
+    TooLarge,
+}
+
+/// The outboxes that store rows, by their names in the log.
+pub(super) type Listing = BTreeMap<Arc<str>, ListedOutbox>;
+
+#[derive(Debug, Clone)]
+pub(super) struct ListedOutbox {
+    pub(super) id: Option<u32>,
+    pub(super) partitions: Vec<String>,
+    /// Whether the log gets its new rows at present.
+    pub(super) is_logged: bool,
+    pub(super) can_be_backfilled: bool,
+    pub(super) comparable: Result<Arc<ComparableTable>, Diagnosis>,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct FoundRows {
+    /// The table's highest value, if it was asked for; `None` for an empty table.
+    pub(super) highest: Option<i64>,
+    /// The rows that are not known. The log has not brought them yet, or never will.
+    pub(super) suspects: BTreeSet<Point>,
+    /// Whether there may be further suspects beyond the last one.
+    pub(super) is_truncated: bool,
+    /// Each suspect that is in the log is before this place; `None` without suspects.
+    pub(super) log_end: Option<LogEnd>,
+}
+
+/// Answers each question. The connection is closed between comparisons, so that it takes none of the server's slots.
+pub(super) async fn answer_questions(
+    database: Arc<dyn SqlDatabase>,
+    fields: OutboxFields,
+    mut questions: mpsc::Receiver<Question>,
+    answers: mpsc::Sender<Result<Answer, SourceError>>,
+) {
+    let mut connection = None::<TableConnection>;
+    loop {
+        let question = match timeout(IDLE_CONNECTION_TIMEOUT, questions.recv()).await {
+            Ok(question) => question,
+            Err(_) => {
+                if let Some(idle) = connection.take() {
+                    idle.close().await;
+                }
+                questions.recv().await
+            }
+        };
+        let Some(question) = question else { break };
+        let asking = Box::pin(answer(&*database, &mut connection, &fields, question));
+        let waited = ANSWER_TIMEOUT;
+        let answer = (timeout(waited, asking).await).unwrap_or(Err(TableError::ComparisonTimeout { waited }.into()));
+        if answers.send(answer).await.is_err() {
+            break;
+        }
+    }
+}
+
+/// Keeps the connection only after a success.
+async fn answer(
+    database: &dyn SqlDatabase,
+    kept: &mut Option<TableConnection>,
+    fields: &OutboxFields,
+    question: Question,
+) -> Result<Answer, SourceError> {
+    let mut connection = match kept.take() {
+        Some(connection) => connection,
+        None => {
+            let mut connection = database.connect_to_tables().await?;
+            connection.set_query_time_limit(QUERY_TIME_LIMIT).await?;
+            connection
+        }
+    };
+    let answer = match question {
+        Question::Listing => {
+            let tables = connection.describe_selected_tables().await?;
+            let outside = BTreeSet::from_iter(connection.list_tables_outside_log().await?);
+            Answer::Listing(describe_listing(tables, &outside, fields))
+        }
+        Question::Rows(question) => find_suspects(&mut connection, question).await?,
+    };
+    *kept = Some(connection);
+    Ok(answer)
+}
+
+/// `outside` has the tables whose new rows do not reach the log.
+pub(super) fn describe_listing(
+    mut tables: Vec<TableDescription>,
+    outside: &BTreeSet<String>,
+    fields: &OutboxFields,
+) -> Listing {
+    tables.retain(|table| table.selection == SelectedAs::Outbox);
+    let listed = tables.into_iter().map(|table| {
+        let name = name_in_log(&table.table);
+        let listed = ListedOutbox {
+            id: table.id,
+            partitions: table.partitions.clone(),
+            is_logged: !outside.contains(&*table.name),
+            can_be_backfilled: table.is_readable && table.require_readable_in_order().is_ok(),
+            comparable: ComparableTable::new(table, fields).map(Arc::new),
+        };
+        (name, listed)
+    });
+    listed.collect()
+}
+
+pub(super) async fn is_too_large(
+    connection: &mut TableConnection,
+    table: &ComparableTable,
+) -> Result<bool, SourceError> {
+    Ok(!table.is_indexed()
+        && connection
+            .count_rows_up_to(&table.table, "TRUE", MAX_UNINDEXED_ROWS)
+            .await?
+            >= MAX_UNINDEXED_ROWS)
+}
+
+/// `None` if the table is empty.
+pub(crate) async fn query_highest_value(
+    connection: &mut TableConnection,
+    table: &TableDescription,
+    column: &GrowingColumn,
+) -> Result<Option<i64>, SourceError> {
+    let quoted = &table.columns[table.column_index(&column.name, "restore that column")?].quoted;
+    let mut cell = None;
+    let statement = format!("SELECT max({quoted}) FROM {}", table.quoted);
+    connection
+        .for_each_row(&statement, &mut |mut cells| cell = cells.pop().flatten())
+        .await?;
+    // A value that cannot be read, such as `infinity`, is higher than all others.
+    let beyond = if column.is_time {
+        jiff::Timestamp::MAX.as_microsecond()
+    } else {
+        i64::MAX
+    };
+    Ok(cell.map(|text| parse_value(column, &CellValue::Text(text)).unwrap_or(beyond)))
+}
+
+async fn find_suspects(connection: &mut TableConnection, question: RowQuestion) -> Result<Answer, SourceError> {
+    let comparable = &*question.table;
+    let ComparableTable { table, column, cells } = comparable;
+    if !question.has_evidence && is_too_large(connection, comparable).await? {
+        return Ok(Answer::TooLarge);
+    }
+    let mut found = FoundRows::default();
+    if question.wants_highest {
+        found.highest = query_highest_value(connection, table, column).await?;
+    }
+    let Some(mut known) = question.known else {
+        return Ok(Answer::Rows(found));
+    };
+    if let Some(former) = question.former.filter(|former| found.highest >= Some(*former)) {
+        known.fill_up_to(last_point_of(column, former));
+    }
+    let top = if question.wants_highest {
+        found.highest
+    } else {
+        Some(i64::MAX)
+    };
+    let known_top = known.highest().map(|point| value_of(column, point));
+    let top = if question.is_bounded { top.min(known_top) } else { top };
+    for condition in unknown_row_conditions(comparable, &mut known, top) {
+        let statement = format!(
+            "{} WHERE {} ORDER BY {} LIMIT {MAX_READ_ROWS}",
+            table.select_sql(cells, &[]),
+            join_with_and([Some(condition), table.published.clone()]),
+            comparable.quoted_column()
+        );
+        let (mut row, mut count) = (vec![CellValue::Absent; table.columns.len()], 0);
+        let mut take = |found_cells: QueryRow| {
+            count += 1;
+            let is_read = found.suspects.len() < MAX_SUSPECTS && table.fill_row(&mut row, cells, found_cells).is_ok();
+            let point = is_read.then(|| point_of(column, cells.iter().map(|at| &row[*at])));
+            found
+                .suspects
+                .extend(point.flatten().filter(|point| !known.contains(*point)));
+        };
+        connection.for_each_row(&statement, &mut take).await?;
+        found.is_truncated =
+            found.suspects.len() >= MAX_SUSPECTS || count >= MAX_READ_ROWS && !found.suspects.is_empty();
+        if found.is_truncated {
+            break;
+        }
+    }
+    if !found.suspects.is_empty() {
+        found.log_end = Some(connection.query_log_end().await?);
+    }
+    Ok(Answer::Rows(found))
+}
+
+/// The SQL conditions that together cover all unknown rows up to the value `top`, the lowest first.
+fn unknown_row_conditions(table: &ComparableTable, known: &mut KnownRows, top: Option<i64>) -> Vec<String> {
+    let Some(top) = top else { return Vec::new() };
+    let (column, quoted) = (&*table.column, table.quoted_column());
+    let literal = |point| sql_literal(column, value_of(column, point));
+    let listed = if column.key.is_empty() { MAX_LISTED_HOLES } else { 0 };
+    let highest = known.highest();
+    let mut holes = known.holes();
+    let ranges = holes.by_ref().take(listed);
+    let ranges = Vec::from_iter(
+        ranges.map(|(first, last)| format!("{quoted} BETWEEN {} AND {}", literal(first), literal(last))),
+    );
+    let floor = holes.next().map_or(highest, |(first, _)| first.checked_sub(1));
+    let floor = floor.map(|point| value_of(column, point));
+    let rest = (floor < Some(top)).then(|| {
+        join_with_and([
+            floor.map(|floor| format!("{quoted} > {}", sql_literal(column, floor))),
+            (top < i64::MAX).then(|| format!("{quoted} <= {}", sql_literal(column, top))),
+        ])
+    });
+    let ranges = (!ranges.is_empty()).then(|| ranges.join(" OR "));
+    ranges.into_iter().chain(rest).collect()
+}
