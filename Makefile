@@ -2,7 +2,7 @@
 
 SHELL := /bin/bash
 .DEFAULT_GOAL := help
-.PHONY: help setup build docs rustdoc picture dist release test-dist check advisories bench bench-micro test servers-test test-all test-chart test-direct test-nats test-versions versions-test test-debezium test-targets test-libraries simulate chaos demo up down
+.PHONY: help setup build docs rustdoc picture dist release test-dist check advisories bench bench-micro test servers-test test-all test-chart test-direct test-nats test-versions versions-test test-rollback test-debezium test-targets test-libraries simulate chaos demo up down
 
 # CI must use the committed Cargo.lock unchanged; a developer's build may update it.
 LOCKED := $(if $(CI),--locked)
@@ -117,13 +117,13 @@ test-nats: ## run the tests with NATS on a current server; builds it with Go
 	export NATS_VERSION=2.14.10; tools/servers.sh bin nats && tools/servers.sh with pg mysql mariadb mongodb kafka registry -- \
 	  $(TEST) --test main -- --test-threads $(TEST_THREADS) --include-ignored nats --skip of_a_minute
 
-# The four skipped modules download other products, and have their own targets.
+# The five skipped modules need other programs, and have their own targets.
 test-all: test docs rustdoc test-chart test-direct test-nats ## run test, then the corner cases, the other databases, and the long tests
 	tools/compose-test.sh large "$(TARGET_FOLDER)/debug/tailpost"
 	TAILPOST_SIM_SEEDS=2000 $(TEST) --lib -- simulation::seeds
 	tools/servers.sh bin pubsub || without=pubsub_emulator::; \
 	tools/servers.sh with pg mysql mariadb mongodb kafka registry -- \
-	  $(TIMED) --test-threads 6 -- --ignored --skip migration:: --skip solr:: --skip rdf4j:: --skip java_libraries:: $${without:+--skip $$without} && \
+	  $(TIMED) --test-threads 6 -- --ignored --skip released::rollback:: --skip migration:: --skip solr:: --skip rdf4j:: --skip java_libraries:: $${without:+--skip $$without} && \
 	{ [ -z "$$without" ] || echo "Left out: the tests $$without, which need Google's package google-cloud-cli-pubsub-emulator."; }
 
 SEEDS ?= 1000000
@@ -157,6 +157,17 @@ versions-test:
 	mongodb*) TAILPOST_TEST_MONGODB_KIND=$$version env -u TAILPOST_TEST_MONGODB_URL tools/servers.sh with $$version -- \
 	  $(TEST) --test main -- --test-threads 4 --include-ignored mongodb --skip migration::;; \
 	esac; done
+
+# The binary of the last release. By default, `test-rollback` builds it from the repository's history.
+RELEASED ?=
+RELEASED_COMMIT := df5e781
+
+test-rollback: ## upgrade a pipeline of the last release under load, and roll it back; RELEASED=PATH skips the build
+	@tools/setup.sh rust build
+	$(if $(RELEASED),,mkdir -p target/released && git archive $(RELEASED_COMMIT) | tar -xC target/released && \
+	  cd target/released && cargo build --bin tailpost --target-dir target --locked)
+	TAILPOST_TEST_RELEASED=$(abspath $(or $(RELEASED),target/released/target/debug/tailpost)) tools/servers.sh with pg mysql mariadb kafka -- \
+	  $(TEST) --test main -- --nocapture --test-threads 1 --include-ignored released::rollback::
 
 test-debezium: ## test the migration from a Debezium connector under load; downloads Kafka Connect and Debezium, about 100 MB
 	@tools/setup.sh rust build kafka
@@ -214,7 +225,7 @@ ONLY ?=
 QUICK ?=
 # PEERS=1 also measures Debezium, and downloads about 100 MB for it.
 PEERS ?=
-# BESIDE=old,older also runs these binaries of tailpost in the rows with a network or replicas, and prints the ratios.
+# BESIDE=old,older also runs these binaries of tailpost in the rows with a network, replicas or a comparison, and prints the ratios.
 BESIDE ?=
 # The binary to measure. By default, `bench` builds one with the profile `published`.
 BINARY ?=

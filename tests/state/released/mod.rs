@@ -1,5 +1,6 @@
 //! Everything that a released version offered still works. The samples are in `tests/data/released`.
 
+mod rollback;
 mod state;
 mod stores;
 
@@ -19,13 +20,14 @@ struct Release(&'static str);
 
 const FIRST: Release = Release("5da28fe");
 const SECOND: Release = Release("8fd94be");
-const RELEASES: [Release; 6] = [
+const RELEASES: [Release; 7] = [
     FIRST,
     SECOND,
     Release("b4b489d"),
     Release("27e91bf"),
     Release("69aae0b"),
     Release("7503f11"),
+    Release("df5e781"),
 ];
 
 impl Release {
@@ -123,7 +125,7 @@ impl Environment for AnySecrets {
 
 #[test]
 fn every_pipeline_file_of_earlier_releases_is_still_valid() {
-    for (release, count) in RELEASES.into_iter().zip([24, 30, 21, 34, 34, 35]) {
+    for (release, count) in RELEASES.into_iter().zip([24, 30, 21, 34, 34, 35, 35]) {
         assert_files_are_valid(release, count);
     }
 }

@@ -10,6 +10,7 @@ use serde_json::Value;
 use super::{FIRST, RELEASES, Release, SECOND, json};
 use crate::support::beds::topics::Plot;
 use crate::support::cli::tailpost;
+use crate::support::faults::disk_copy::copy_folder;
 use crate::support::mysql::binlog::{Binlog, purge_all};
 use crate::support::relay::Relay;
 use crate::support::{DEADLINE, EditText, TestBed, eventually, variable};
@@ -36,13 +37,7 @@ impl<'a> Stored<'a> {
             .edit(&format!("{name}.events"), &plot.events())
             .edit_if_present(&format!("{name}-"), &plot.topic(""));
         let relay = Relay::new(&name, &pipeline);
-        fs::create_dir_all(relay.state_dir()).unwrap();
-        for file in fs::read_dir(release.sample(&folder).join("state"))
-            .unwrap()
-            .map(Result::unwrap)
-        {
-            fs::copy(file.path(), relay.state_dir().join(file.file_name())).unwrap();
-        }
+        copy_folder(&release.sample(&folder).join("state"), &relay.state_dir());
         Self {
             release,
             folder,
@@ -207,6 +202,7 @@ fn the_state_folders_of_all_releases_open_whole() {
     let bed = TestBed::new();
     for (kind, server) in [
         ("postgres-table", "TAILPOST_TEST_PG_URL"),
+        ("postgres-marks", "TAILPOST_TEST_PG_URL"),
         ("mysql", "TAILPOST_TEST_MYSQL_URL"),
         ("mariadb", "TAILPOST_TEST_MARIADB_URL"),
         ("mongodb", "TAILPOST_TEST_MONGODB_URL"),

@@ -1,0 +1,66 @@
+//! A pipeline of the last release is upgraded under load, and rolled back. `make test-rollback` builds that release.
+
+use crate::support::beds::kept_rows::{self, Writer};
+use crate::support::cli::program;
+use crate::support::kafka::Record;
+use crate::support::queues::aws::Aws;
+use crate::support::queues::nats::Nats;
+use crate::support::queues::{self, Queue};
+use crate::support::relay::{COMPARE_INTERVAL, Relay};
+use crate::support::{Bed, Db, EditText, heavy, over_each, variable};
+
+/// Changes the version in each direction, after a clean stop and after a kill.
+fn assert_no_event_is_lost(bed: &Bed, relay: Relay, target: &str, read: impl FnOnce() -> Vec<Record>) {
+    let _heavy = heavy();
+    let (old, new) = (variable("TAILPOST_TEST_RELEASED").into(), program());
+    let mut relay = relay.env(COMPARE_INTERVAL, "300");
+    relay.program = old;
+    relay.start_ready();
+    let (writer, mut other) = (Writer::start(bed, 0, true), new);
+    for is_killed in [false, false, true, true] {
+        relay.wait_published(300);
+        if is_killed {
+            relay.sigkill();
+        } else {
+            relay.stop();
+        }
+        std::mem::swap(&mut relay.program, &mut other);
+        relay.start_ready();
+    }
+    let rows = writer.stop();
+    bed.wait_done_to_the_end(&relay);
+    relay.stop();
+    relay.program = other;
+    relay.run_once();
+    let account = kept_rows::account(rows, &read());
+    let (db, duplicates) = (bed.db(), account.doubled.len());
+    println!("{db:?} to {target}: {duplicates} of {rows} events came more than once");
+    account.assert_sound();
+}
+
+fn assert_queue_loses_no_event(db: Db, queue: &dyn Queue) {
+    let bed = kept_rows::bed(db);
+    let topic = queue.create(&bed.name);
+    let mut relay = queues::relay(&bed, queue, &topic, "", "");
+    let pipeline = queues::pipeline(queue.sink(), &topic, "", "").edit("<outbox>", "tables: [<schema>.events]");
+    // The counter gives the ids, because the message ids of such events differ between the versions.
+    relay.rewrite(&bed.fill(&pipeline.edit("raw_payload: true", "raw_payload: true, columns: {event_id: seq}")));
+    assert_no_event_is_lost(&bed, relay, queue.sink().0, || queue.read(&topic));
+}
+
+over_each!(kafka_loses_no_event: #[ignore] postgres, #[ignore] mysql, #[ignore] mariadb);
+fn kafka_loses_no_event(db: Db) {
+    let bed = kept_rows::bed(db);
+    let read = || bed.committed_reader(&["events"]).all().to_vec();
+    assert_no_event_is_lost(&bed, kept_rows::relay(&bed, "", ""), "kafka", read);
+}
+
+over_each!(jetstream_loses_no_event: #[ignore] postgres, #[ignore] mysql, #[ignore] mariadb);
+fn jetstream_loses_no_event(db: Db) {
+    assert_queue_loses_no_event(db, &Nats::start(""));
+}
+
+over_each!(a_fifo_queue_loses_no_event: #[ignore] postgres, #[ignore] mysql, #[ignore] mariadb);
+fn a_fifo_queue_loses_no_event(db: Db) {
+    assert_queue_loses_no_event(db, &Aws::start("sqs"));
+}
