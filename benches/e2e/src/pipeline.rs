@@ -83,6 +83,14 @@ impl Tailpost {
         process::run_capped(&mut self.command(&run, &["--once"]), &run.join("log"), cap)
     }
 
+    /// Gives up the rows that were hidden from the log.
+    pub fn accept_gap(&self, pipelines: &[Pipeline]) -> Result<Usage, BenchError> {
+        // The first run finds the gap, and fails.
+        let _ = self.drain(pipelines);
+        let run = self.prepare(pipelines)?;
+        process::run(&mut self.command(&run, &["--once", "--accept-gap"]), &run.join("log"))
+    }
+
     /// Like [`Self::drain`], with one more variable in the environment.
     pub fn drain_with_variable(&self, pipelines: &[Pipeline], name: &str, value: &str) -> Result<Usage, BenchError> {
         let run = self.prepare(pipelines)?;

@@ -21,7 +21,7 @@ pub struct Settings {
     pub is_warm: bool,
     /// The release binary.
     pub tailpost: PathBuf,
-    /// Other builds of tailpost, which run as further sides in the rows with a network or replicas.
+    /// Other builds of tailpost, which run as further sides in the rows with a network, replicas or a comparison.
     pub other_builds: Vec<PathBuf>,
     /// The directory with Debezium's jars; `None` if the run has no peers.
     pub debezium: Option<String>,

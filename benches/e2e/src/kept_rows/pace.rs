@@ -4,7 +4,7 @@ use std::cell::RefCell;
 use std::time::{Duration, Instant};
 use std::{slice, thread};
 
-use super::{KeptRows, LONG_AGO, NOW, PAYLOAD};
+use super::{DRAINED_ROWS, KeptRows, LONG_AGO, NOW, PAYLOAD, drain_new_rows, pass_old_log};
 use crate::bench::Bench;
 use crate::compare::{Row, Way, alternate};
 use crate::error::BenchError;
@@ -12,21 +12,11 @@ use crate::pipeline::Pipeline;
 use crate::results::{Comparison, Verdict};
 
 pub(super) const MIN_DRAIN_RATIO: f64 = 0.9;
-const DRAINED_ROWS: u64 = 1_000_000;
 const ROWS_PER_SECOND: u64 = 5_000;
 const STATEMENTS_PER_SECOND: u32 = 10;
 const WRITING_SECONDS: u32 = 40;
 /// The cleanup keeps up if the table has the rows of at most this many seconds: its `after`, and five more.
 const MAX_SECONDS_LEFT: u64 = 15;
-
-/// PostgreSQL decodes the log before a slot's position again at each start, until the slot has moved past it.
-fn pass_old_log(bench: &Bench, database: &mut dyn KeptRows, pipeline: &Pipeline) -> Result<(), BenchError> {
-    while database.rereads_log()? {
-        database.insert(1, PAYLOAD, NOW)?;
-        bench.tailpost.drain(slice::from_ref(pipeline))?;
-    }
-    Ok(())
-}
 
 /// Writes at a steady rate into a table that has ten million other rows, and counts the new rows that are left.
 pub(super) fn keep_up(
@@ -41,7 +31,8 @@ pub(super) fn keep_up(
         database.insert(bench.settings.events(1_000_000), "'7'", LONG_AGO)?;
     }
     database.set_logged(true)?;
-    pass_old_log(bench, database, cleaning)?;
+    bench.tailpost.accept_gap(slice::from_ref(cleaning))?;
+    pass_old_log(&bench.tailpost, database, cleaning)?;
     let last_old = database.rows("SELECT max(id) FROM kept")?;
     bench.tailpost.drain(slice::from_ref(cleaning))?;
     let (running, begun) = (bench.tailpost.start(slice::from_ref(cleaning))?, Instant::now());
@@ -76,23 +67,7 @@ pub(super) fn drain(
 ) -> Result<Comparison, BenchError> {
     let (database, events) = (RefCell::new(database), bench.settings.events(DRAINED_ROWS));
     bench.tailpost.drain(slice::from_ref(plain))?;
-    let drain = |pipeline: &Pipeline| {
-        database.borrow_mut().run("TRUNCATE kept")?;
-        pass_old_log(bench, *database.borrow_mut(), pipeline)?;
-        for _ in 0..100 {
-            database.borrow_mut().insert(events / 100, PAYLOAD, NOW)?;
-        }
-        let before = bench.broker.count(&pipeline.topic)?;
-        let usage = bench.tailpost.drain(slice::from_ref(pipeline))?;
-        match bench.broker.count(&pipeline.topic)? - before {
-            found if found == events => Ok(usage),
-            found => Err(BenchError::Wrong {
-                topic: pipeline.topic.clone(),
-                found: format!("{found} new records"),
-                expected: events.to_string(),
-            }),
-        }
-    };
+    let drain = |pipeline: &Pipeline| drain_new_rows(bench, &bench.tailpost, *database.borrow_mut(), pipeline);
     let title = &format!("{title}, with a cleanup");
     let ways = vec![
         Way::new("tailpost", |_| drain(cleaning)),

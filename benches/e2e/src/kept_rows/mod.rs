@@ -1,31 +1,25 @@
-//! Measures how long an application's transactions take while the cleanup deletes old rows at its default rate. The
-//! baseline is the same pipeline without a cleanup. [`pace`] measures its speed, and [`marks`] the marking of rows.
+//! The measurements of an outbox table that keeps its rows, on each SQL database.
 
+mod cleanup;
+mod comparison;
 mod marks;
 mod pace;
 
-use std::thread;
-use std::time::{Duration, Instant};
+use std::slice;
+use std::time::Duration;
 
 use crate::bench::Bench;
 use crate::error::BenchError;
-use crate::latency::quantiles;
 use crate::mysql::Mysql;
-use crate::pipeline::Pipeline;
+use crate::pipeline::{Pipeline, Tailpost};
 use crate::postgres::{PUBLICATION, Postgres, Way};
-use crate::results::{Latency, LatencySide, Quantiles, Results};
-use crate::{backlogs_mysql, backlogs_postgres, mysql, postgres, targets};
+use crate::process::Usage;
+use crate::results::Results;
+use crate::{backlogs_mysql, backlogs_postgres, mysql, postgres};
 
-/// The new rows are younger than `after` for a whole round. With this `after`, the first cleanup comes after a second.
-const CLEANUP: &str = "cleanup: {after: 10s}";
-const TICK: Duration = Duration::from_millis(1);
-const TRANSACTIONS: u64 = 5_000;
-/// The old rows for one round: twice as many as the cleanup can delete in that time.
-const OLD_ROWS: u64 = 60_000;
+const DRAINED_ROWS: u64 = 1_000_000;
 const TIMEOUT: Duration = Duration::from_secs(60);
 const POLL: Duration = Duration::from_millis(50);
-const COUNT_ALL: &str = "SELECT count(*) FROM kept";
-const COUNT_OLD: &str = "SELECT count(*) FROM kept WHERE created_at < '2021-01-01'";
 const LONG_AGO: &str = "'2020-01-01'";
 const PAYLOAD: &str = "repeat('7', 200)";
 const NOW: &str = "current_timestamp(6)";
@@ -38,6 +32,8 @@ trait KeptRows {
     fn hundred(&self) -> &'static str;
     /// An expression for a whole number.
     fn milliseconds_between(&self, from: &str, to: &str) -> String;
+    /// Creates one more outbox like `kept`.
+    fn create_tenant(&mut self, table: &str) -> Result<(), BenchError>;
     /// Says whether the next rows reach the pipeline.
     fn set_logged(&mut self, is_logged: bool) -> Result<(), BenchError>;
 
@@ -70,6 +66,13 @@ impl KeptRows for postgres::Backlog<'_> {
 
     fn milliseconds_between(&self, from: &str, to: &str) -> String {
         format!("(extract(epoch FROM {to} - {from}) * 1000)::int8")
+    }
+
+    fn create_tenant(&mut self, table: &str) -> Result<(), BenchError> {
+        self.execute(&format!(
+            "CREATE TABLE {table} (LIKE kept INCLUDING ALL); GRANT SELECT ON {table} TO PUBLIC; \
+             ALTER PUBLICATION {PUBLICATION} ADD TABLE {table}"
+        ))
     }
 
     fn rereads_log(&mut self) -> Result<bool, BenchError> {
@@ -105,6 +108,10 @@ impl KeptRows for mysql::Backlog<'_> {
         format!("timestampdiff(MICROSECOND, {from}, {to}) DIV 1000")
     }
 
+    fn create_tenant(&mut self, table: &str) -> Result<(), BenchError> {
+        self.execute(&format!("CREATE TABLE {table} LIKE kept"))
+    }
+
     fn set_logged(&mut self, is_logged: bool) -> Result<(), BenchError> {
         self.execute(&format!("SET sql_log_bin = {}", u8::from(is_logged)))
     }
@@ -117,8 +124,9 @@ type Measurement = (
     fn(&Bench, &mut Results, &mut dyn KeptRows, &Pipeline, (&str, &str)) -> Result<(), BenchError>,
 );
 
-const MEASUREMENTS: [Measurement; 2] = [
-    ("cleanup", "", measure_cleanup),
+const MEASUREMENTS: [Measurement; 3] = [
+    ("cleanup", "", cleanup::measure),
+    ("comparison", "", comparison::measure),
     (
         "marks",
         ", status varchar(9) DEFAULT 'NEW', sent_at <time> NULL",
@@ -159,91 +167,38 @@ pub fn measure(bench: &Bench, results: &mut Results, server: &Postgres, mysqls: 
     Ok(())
 }
 
-fn measure_cleanup(
-    bench: &Bench,
-    results: &mut Results,
-    database: &mut dyn KeptRows,
-    plain: &Pipeline,
-    (row, title): (&str, &str),
-) -> Result<(), BenchError> {
-    let _topic = bench.broker.topic(&plain.topic)?;
-    let cleaning = Pipeline {
-        more: CLEANUP.to_owned(),
-        ..plain.clone()
-    };
-    // The first start makes the slot, so that all rows below are events.
-    bench.tailpost.drain(std::slice::from_ref(plain))?;
-    results
-        .verdicts
-        .push(pace::keep_up(bench, database, &cleaning, row, title)?);
-    results.cleanups.push(Latency {
-        row: row.to_owned(),
-        title: title.to_owned(),
-        per_second: 1_000,
-        sides: in_turn(bench, database, &cleaning, plain)?.into(),
-    });
-    let drains = pace::drain(bench, database, [&cleaning, plain], (row, title))?;
-    results
-        .verdicts
-        .push(targets::rate(&drains, [0, 1], pace::MIN_DRAIN_RATIO));
-    results.comparisons.push(drains);
+/// PostgreSQL decodes the log before a slot's position again at each start, until the slot has moved past it.
+fn pass_old_log(tailpost: &Tailpost, database: &mut dyn KeptRows, pipeline: &Pipeline) -> Result<(), BenchError> {
+    while database.rereads_log()? {
+        database.insert(1, PAYLOAD, NOW)?;
+        tailpost.drain(slice::from_ref(pipeline))?;
+    }
     Ok(())
 }
 
-/// Runs rounds with and without the cleanup in turn. The first pair does not count.
-fn in_turn(
+/// Fills the emptied table, and times the drain of its rows.
+fn drain_new_rows(
     bench: &Bench,
-    database: &mut dyn KeptRows,
-    cleaning: &Pipeline,
-    plain: &Pipeline,
-) -> Result<[LatencySide; 2], BenchError> {
-    let mut sides = ["with cleanup", "without"].map(|name| LatencySide {
-        name: name.to_owned(),
-        rounds: Vec::new(),
-    });
-    for pair in 0..=bench.settings.pairs {
-        for at in [pair % 2, 1 - pair % 2] {
-            let times = round(bench, database, [cleaning, plain][at], cleaning)?;
-            eprintln!("{}, {}: {times:?}", plain.name, sides[at].name);
-            sides[at].rounds.extend((pair > 0).then_some(times));
-        }
-    }
-    Ok(sides)
-}
-
-/// Fills the table with old, delivered rows. Then times the transactions while `pipeline` runs.
-fn round(
-    bench: &Bench,
+    tailpost: &Tailpost,
     database: &mut dyn KeptRows,
     pipeline: &Pipeline,
-    cleaning: &Pipeline,
-) -> Result<Quantiles, BenchError> {
-    let missing = OLD_ROWS.saturating_sub(database.rows(COUNT_OLD)?);
-    database.insert(missing, PAYLOAD, LONG_AGO)?;
-    // A drain writes the notes, and deletes nothing.
-    bench.tailpost.drain(std::slice::from_ref(cleaning))?;
-    let insert = format!("INSERT INTO kept (payload) VALUES ({PAYLOAD})");
-    let (published, cleans) = (bench.broker.count(&pipeline.topic)?, !pipeline.more.is_empty());
-    let running = bench.tailpost.start(std::slice::from_ref(pipeline))?;
-    database.run(&insert)?;
-    let begun = Instant::now();
-    while bench.broker.count(&pipeline.topic)? == published || cleans && database.rows(COUNT_OLD)? >= OLD_ROWS {
-        if begun.elapsed() > TIMEOUT {
-            let (what, seconds) = ("no event or no cleanup".to_owned(), TIMEOUT.as_secs());
-            return Err(BenchError::Late { what, seconds });
-        }
-        thread::sleep(POLL);
+) -> Result<Usage, BenchError> {
+    let events = bench.settings.events(DRAINED_ROWS);
+    database.run("TRUNCATE kept")?;
+    database.insert(1, PAYLOAD, NOW)?;
+    tailpost.drain(slice::from_ref(pipeline))?;
+    pass_old_log(tailpost, database, pipeline)?;
+    for _ in 0..100 {
+        database.insert(events / 100, PAYLOAD, NOW)?;
     }
-    let (before, begun, mut times) = (database.rows(COUNT_ALL)?, Instant::now(), Vec::new());
-    for tick in 0..bench.settings.events(TRANSACTIONS) {
-        let due = begun + TICK * u32::try_from(tick).unwrap_or(u32::MAX);
-        thread::sleep(due.saturating_duration_since(Instant::now()));
-        let sent = Instant::now();
-        database.run(&insert)?;
-        times.push(sent.elapsed().as_secs_f64() * 1e3);
+    let before = bench.broker.count(&pipeline.topic)?;
+    let usage = tailpost.drain(slice::from_ref(pipeline))?;
+    match bench.broker.count(&pipeline.topic)? - before {
+        found if found == events => Ok(usage),
+        found => Err(BenchError::Wrong {
+            topic: pipeline.topic.clone(),
+            found: format!("{found} new records"),
+            expected: events.to_string(),
+        }),
     }
-    let deleted = (before + times.len() as u64).saturating_sub(database.rows(COUNT_ALL)?);
-    eprintln!("{deleted} rows were deleted in {:.1?}", begun.elapsed());
-    running.stop()?;
-    Ok(quantiles(times))
 }
