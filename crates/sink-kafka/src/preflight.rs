@@ -241,6 +241,7 @@ fn check_missing_topic(
         name,
         wanted,
         size_limit,
+        false,
         TopicCreationMode::ValidateOnly,
     ) {
         Ok(limit) => (

@@ -117,7 +117,7 @@ keys! {
     pub struct DeadLetterFile from DeadLetterFileKeys {
         /// The SQLite file, relative to the state directory.
         path: PathBuf = file_path().with_missing_key_hint("the path of the SQLite file for dead letters").required(),
-        /// Older dead letters are deleted once an hour, while the pipeline stores new ones.
+        /// Older dead letters that a replay has delivered are deleted once an hour, while the pipeline stores new ones.
         retention: Option<Duration> = duration(HOUR..=3650 * DAY).optional().with_documented_default("until you purge them"),
     }
 }

@@ -18,26 +18,37 @@ const OPENING_TIMEOUT: Duration = Duration::from_secs(30);
 const ONLINE_WAIT: Duration = Duration::from_millis(20);
 
 /// Creates a topic for events or dead letters, unless it exists already. Returns `size_limit`, or `None` if the topic
-/// did not get it, as when the cluster forbids it.
+/// did not get it, as when the cluster forbids it. A dead letter can be its event's only copy, so its topic
+/// `keeps_for_ever`, unless the cluster forbids that too.
 pub(crate) fn create_event_topic(
     client: &Client<impl ClientContext>,
     name: &str,
     wanted: config::CreateTopics,
     size_limit: Option<u64>,
+    keeps_for_ever: bool,
     creation: TopicCreationMode,
 ) -> Result<Option<u64>, TopicCreationError> {
     let bytes = size_limit.map(|bytes| bytes.to_string());
     let setting = bytes.as_deref().map(|bytes| ("max.message.bytes", bytes));
+    let retention = [
+        ("cleanup.policy", "delete"),
+        ("retention.ms", "-1"),
+        ("retention.bytes", "-1"),
+    ];
+    let settings = Vec::from_iter(retention.into_iter().filter(|_| keeps_for_ever).chain(setting));
     let topic = WantedTopic {
         name,
         partitions: wanted.partitions,
         replication_factor: wanted.replication_factor,
-        settings: setting.as_slice(),
+        settings: &settings,
     };
     match create_topic(client, topic, creation) {
         Err(error) if error.code == RDKafkaErrorCode::TopicAlreadyExists => Ok(None),
         Err(error) if error.is_policy_or_config_error() && size_limit.is_some() => {
-            create_event_topic(client, name, wanted, None, creation)
+            create_event_topic(client, name, wanted, None, keeps_for_ever, creation)
+        }
+        Err(error) if error.is_policy_or_config_error() && keeps_for_ever => {
+            create_event_topic(client, name, wanted, None, false, creation)
         }
         created => created.map(|()| size_limit),
     }

@@ -122,8 +122,15 @@ impl TopicLookup {
             None => contains_topic(&self.fetch_metadata_and_broker_id(None)?.0, name),
         };
         if !exists {
-            create_event_topic(client, name, wanted, self.choose_size_limit()?, TopicCreationMode::Real)
-                .map_err(|error| topic_creation_error(name, &error))?;
+            create_event_topic(
+                client,
+                name,
+                wanted,
+                self.choose_size_limit()?,
+                self.is_for_dead_letters,
+                TopicCreationMode::Real,
+            )
+            .map_err(|error| topic_creation_error(name, &error))?;
         }
         Ok(!exists)
     }

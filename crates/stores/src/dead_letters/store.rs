@@ -261,7 +261,7 @@ impl DeadLetterStore {
         transaction.commit().map_err(failed)
     }
 
-    /// Deletes the dead letters that are past their retention, at most once in each `PURGE_EVERY`.
+    /// Deletes the replayed dead letters that are past their retention, at most once in each `PURGE_EVERY`.
     fn purge_expired_if_due(&mut self) -> Result<(), DeadLetterStoreError> {
         let Some((pipeline, retention)) = &self.retention else {
             return Ok(());
@@ -273,15 +273,20 @@ impl DeadLetterStore {
         let Some(limit) = SystemTime::now().checked_sub(*retention) else {
             return Ok(());
         };
-        let sql = "DELETE FROM letters WHERE pipeline = ?1 AND parked_at < ?2";
-        let purged = self.connection.execute(sql, [pipeline, &format_rfc3339_millis(limit)]);
+        let sql = "DELETE FROM letters WHERE pipeline = ?1 AND parked_at < ?2 AND replay_outcome = ?3";
+        let purged = self
+            .connection
+            .execute(sql, [pipeline, &format_rfc3339_millis(limit), super::PUBLISHED]);
         let count = purged.map_err(|source| DeadLetterStoreError::Sqlite {
             what: "purge the file",
             path: self.path.clone(),
             source,
         })?;
         if count > 0 {
-            tracing::info!(count, "purged dead letters that were older than their retention period");
+            tracing::info!(
+                count,
+                "purged replayed dead letters that were older than their retention period"
+            );
         }
         Ok(())
     }
@@ -542,7 +547,7 @@ mod tests {
     }
 
     #[test]
-    fn retention_deletes_only_the_expired_dead_letters_of_this_pipeline() {
+    fn retention_deletes_only_the_expired_and_replayed_dead_letters_of_this_pipeline() {
         let folder = tempfile::tempdir().unwrap();
         let file = DeadLetterFile {
             retention: Some(Duration::from_secs(24 * 60 * 60)),
@@ -558,12 +563,18 @@ mod tests {
             ..letter("0/1")
         };
         store.insert(&[letter("0/1"), fresh.clone(), foreign.clone()]).unwrap();
+        for kept in all(&store) {
+            store
+                .record_replay(kept.id, SystemTime::now(), super::super::PUBLISHED)
+                .unwrap();
+        }
+        store.insert(&[letter("0/3")]).unwrap();
         drop(store);
         let mut store = DeadLetterStore::open(&file, "orders").unwrap();
         store.insert(&[]).unwrap();
         assert_eq!(
             all(&store).iter().map(|kept| &kept.letter).collect::<Vec<_>>(),
-            [&fresh, &foreign]
+            [&fresh, &foreign, &letter("0/3")]
         );
     }
 
