@@ -7,7 +7,7 @@ const PLACED: &str = include_str!("../../examples/orders-avro/OrderPlaced.avsc")
 const PAID: &str = include_str!("../../examples/orders-avro/OrderPaid.avsc");
 
 #[test]
-fn the_avro_example_sends_two_events_and_replays_the_third_by_a_new_version() {
+fn the_avro_example_sends_two_events_and_then_the_third_by_a_new_version() {
     let (bed, registry) = (Bed::new(Db::Postgres), TestRegistry::shared());
     let Bed::Postgres(own) = &bed else { unreachable!() };
     bed.kafka.create_topic(&bed.events(), 1, &[]);
@@ -27,11 +27,11 @@ fn the_avro_example_sends_two_events_and_replays_the_third_by_a_new_version() {
     app.run(include_str!("../../examples/orders-avro/schema.sql"));
     relay.run_once();
     app.run(include_str!("../../examples/orders-avro/app.sql"));
-    relay.run_once();
+    relay.start_with(&["--once"]);
+    relay.wait_halted(&["tailpost give-up --stopped"]);
 
     let with_voucher = register("OrderPaid", &PAID.edit(r#""invoice""#, r#""invoice", "voucher""#));
-    let ended = relay.command(&["dlq", "replay"], &["--all"]);
-    assert_eq!(ended.code, 0, "{ended:?}");
+    relay.run_once();
     assert_eq!(
         Vec::from_iter(
             bed.reader(&["events"])

@@ -67,7 +67,7 @@ fn follow_the_guide(shop: &Shop) {
     assert_eq!(user.bed.reader(&["events"]).all().len(), 420);
 }
 
-/// Copies the page's four keys into the user's file, and runs that file.
+/// Copies the page's three keys into the user's file, and runs that file.
 fn go_to_production(user: &Newcomer, has_run: bool) {
     let page = user.with_own_names(
         &PRODUCTION
@@ -77,19 +77,12 @@ fn go_to_production(user: &Newcomer, has_run: bool) {
     let [pipeline, grant, check, ..] = snippets::<5>(&page);
     let keys = &pipeline[pipeline.find("  checkpoint:").unwrap()..];
     let trial = user.read("pipeline.yaml");
-    fs::write(
-        user.path("orders.yaml"),
-        [trial.split_once("  dead_letter:").unwrap().0, keys].concat(),
-    )
-    .unwrap();
+    fs::write(user.path("orders.yaml"), [&trial, keys].concat()).unwrap();
     if user.bed.db() == Db::Postgres {
         user.bed.app().run(&grant);
     } else {
         user.admin.run(&grant);
     }
-    user.bed
-        .kafka
-        .create_topic(&user.bed.topic("dead"), 1, &[("max.message.bytes", "8388608")]);
     let export = format!("export POSTGRES_DSN='{}'", user.dsn);
     if has_run {
         user.run_in_shell(&format!(

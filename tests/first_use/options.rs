@@ -45,7 +45,10 @@ fn init_turns_each_kind_of_target_url_into_a_sink_config_with_secrets_as_variabl
             "arn:aws:sns:eu-west-1:012345678901:orders",
             json!({"type": "sns", "region": "eu-west-1", "account": "012345678901"}),
         ),
-        ("pubsub://shop/orders", json!({"type": "pubsub", "project": "shop"})),
+        (
+            "pubsub://shop/orders?region=europe-west1",
+            json!({"type": "pubsub", "project": "shop", "endpoint": "https://europe-west1-pubsub.googleapis.com"}),
+        ),
         (
             "projects/shop/topics/orders",
             json!({"type": "pubsub", "project": "shop"}),
@@ -63,6 +66,26 @@ fn init_turns_each_kind_of_target_url_into_a_sink_config_with_secrets_as_variabl
             drops_repeats
         );
         assert_eq!(found, expected, "{ended:?}");
+    }
+}
+
+#[test]
+fn init_writes_a_dead_letter_queue_only_for_the_invalid_events_of_a_table_that_can_schedule() {
+    let tables = format!("{TABLE}; CREATE TABLE due (id serial, payload json, available_at timestamptz)");
+    let user = Newcomer::with_tables(Db::Postgres, &tables);
+    for (table, errors) in [
+        ("outbox", Value::Null),
+        ("due", json!({"unroutable": "halt", "rejected": "halt"})),
+    ] {
+        let ended = user.init(&["--to", "stdout", "--table", table]);
+        let file: Value = serde_yaml::from_str(&ended.stdout).unwrap();
+        let spec = &file["spec"];
+        assert_eq!(
+            (spec["dead_letter"].is_null(), &spec["errors"]),
+            (errors.is_null(), &errors),
+            "{ended:?}"
+        );
+        assert!(ended.stdout.contains("later events overtake"), "{ended:?}");
     }
 }
 

@@ -74,13 +74,15 @@ fn the_config_and_commands_of_the_production_guide_work_including_standby_takeov
 }
 
 #[test]
-fn the_pipeline_of_the_production_guide_survives_an_event_that_is_too_large() {
+fn the_pipeline_of_the_production_guide_with_a_dead_letter_topic_survives_an_event_that_is_too_large() {
     const WARNING: &str = "too large for its own topic";
     const SETTING: &str = "max.message.bytes=8388608";
-    assert!(include_str!("../../docs/production.md").contains(SETTING));
+    assert!(include_str!("../../docs/operate/dead-letters.md").contains(SETTING));
     for creates_topics in [false, true] {
         let bed = Bed::new(Db::Postgres);
         let [mut pipeline] = code_blocks(PRODUCTION, "yaml", &bed);
+        assert!(!pipeline.contains("dead_letter"));
+        pipeline += "\n  dead_letter: {type: kafka, config: {topic: <name>.dead}}\n";
         let mut app = bed.app();
         app.run(
             "CREATE TABLE outbox (id serial PRIMARY KEY, aggregate_id text, payload text); GRANT ALL ON outbox TO repl",
@@ -103,6 +105,10 @@ fn the_pipeline_of_the_production_guide_survives_an_event_that_is_too_large() {
         app.run("INSERT INTO outbox (aggregate_id, payload) VALUES ('42', repeat('1', 7000000)), ('42', '2')");
         assert_eq!(bed.values(1), ["2"]);
         relay.stop();
+        assert_eq!(
+            bed.kafka.topic_config(&bed.topic("dead"), "retention.ms") == "-1",
+            creates_topics
+        );
 
         bed.kafka
             .alter_topic(&bed.events(), &[("max.message.bytes", "8000000")]);

@@ -51,6 +51,21 @@ impl UserDialogue {
             .collect()
     }
 
+    /// The answer is empty if nobody can give one.
+    pub(super) fn ask_user_for_text(&mut self, question: &str) -> String {
+        let Some(answers) = &mut self.answers else {
+            return String::new();
+        };
+        print_to_stderr(format_args!("{question}: "));
+        answers
+            .lines()
+            .next()
+            .and_then(Result::ok)
+            .unwrap_or_default()
+            .trim()
+            .to_owned()
+    }
+
     /// Lets the user choose one of `flags`, and returns its index. So each answer can also be given on the command line.
     pub(super) fn ask_user_to_choose(&mut self, problem: &str, flags: &[String]) -> Result<usize, InitError> {
         if let Some(answers) = &mut self.answers {

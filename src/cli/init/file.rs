@@ -102,6 +102,13 @@ impl PipelineFileDraft {
     /// Returns the file's text, and the pipeline that `tailpost run` would read from it.
     pub(super) fn render_and_validate(&self) -> Result<(String, Pipeline), InitError> {
         let mut text = self.to_yaml_mapping().to_text();
+        if !self.processor.can_schedule {
+            text += "  # An event that cannot be sent halts the pipeline. This stores it instead, but later events overtake it:\n";
+            text += &format!(
+                "  # dead_letter: {{type: sqlite, config: {{path: {}}}}}\n",
+                self.dead_letter_path()
+            );
+        }
         if self.source.outbox_key == "tables" {
             text += "  # refill: true  # if the outbox keeps its rows: they replace lost log, instead of a halt\n";
         }
@@ -130,6 +137,10 @@ impl PipelineFileDraft {
         }
     }
 
+    fn dead_letter_path(&self) -> String {
+        format!("{}.dead.sqlite", self.name)
+    }
+
     fn to_yaml_mapping(&self) -> YamlMapping {
         let mut sink = self.target.config.clone();
         if let Some(exchange) = &self.processor.exchange {
@@ -139,13 +150,9 @@ impl PipelineFileDraft {
             sink.set(
                 "id_prefix",
                 text_node_with_dollars_escaped(&self.id_prefix),
-                "the target deduplicates by id: change this for each further database, and after a TRUNCATE",
+                "the target deduplicates by id: this keeps the ids of other pipelines apart",
             );
         }
-        let store = single_key_mapping(
-            "path",
-            text_node_with_dollars_escaped(&format!("{}.dead.sqlite", self.name)),
-        );
         let mut spec = single_key_mapping(
             "source",
             YamlNode::Mapping(type_and_config_mapping(self.source_type, self.source_config_yaml())),
@@ -166,11 +173,17 @@ impl PipelineFileDraft {
             YamlNode::List(vec![type_and_config_mapping(&self.target.kind.name(), sink)]),
             "",
         );
-        spec.set(
-            "dead_letter",
-            YamlNode::Mapping(type_and_config_mapping("sqlite", store)),
-            "keeps the events that cannot be sent; see `tailpost dlq`",
-        );
+        if self.processor.can_schedule {
+            let store = single_key_mapping("path", text_node_with_dollars_escaped(&self.dead_letter_path()));
+            spec.set(
+                "dead_letter",
+                YamlNode::Mapping(type_and_config_mapping("sqlite", store)),
+                "keeps invalid and scheduled events, which later events overtake; see `tailpost dlq`",
+            );
+            let mut errors = single_key_mapping("unroutable", YamlNode::text("halt"));
+            errors.set("rejected", YamlNode::text("halt"), "");
+            spec.set("errors", YamlNode::Mapping(errors), "");
+        }
         if let Some(marks) = &self.switch.marks {
             spec.set(
                 "marks",

@@ -146,6 +146,7 @@ async fn generate_pipeline_file_and_sql(arguments: &InitArguments) -> Result<Exi
     }
     let mut database = sources::discover(&dsn).await?;
     let mut dialogue = UserDialogue::interactive_if_terminal();
+    let target = target.ask_for_pubsub_region(&mut dialogue)?;
     let outbox = match find_outbox_table(arguments, &mut *database, &mut dialogue).await? {
         Some(table) => OutboxPlan::Table(table),
         None => OutboxPlan::New(NewOutbox {

@@ -40,6 +40,8 @@ pub(super) struct ProcessorPlan {
     routed_topics: Option<String>,
     /// The names of the columns that no part of a record comes from; `None` unless the table is the application's own.
     pub(super) unsent_columns: Option<Vec<String>>,
+    /// Whether the outbox can have events that are due later.
+    pub(super) can_schedule: bool,
 }
 
 pub(super) fn plan_processor(
@@ -54,6 +56,7 @@ pub(super) fn plan_processor(
         exchange: target.exchange.clone(),
         routed_topics: None,
         unsent_columns: None,
+        can_schedule: false,
     };
     plan.keys.set("type", YamlNode::text("outbox"), "");
     if let Some(topic) = &target.topic {
@@ -66,6 +69,7 @@ pub(super) fn plan_processor(
     dialogue.add_note(format!("The outbox is `{}`.", table.full_name()));
     if let Some(layout) = choose_table_layout(table, arguments, dialogue)? {
         plan.add_table_layout_settings(layout, target.kind, dialogue);
+        plan.can_schedule = matches!(layout, TableLayout::MassTransit | TableLayout::Cap);
         if arguments.backfill.is_none() {
             dialogue.add_note("The table's present rows are not sent. --backfill sends them.");
         }
@@ -86,6 +90,7 @@ pub(super) fn plan_processor(
         let unsent = plan.map_context_columns_to_headers(&mapping, target);
         plan.add_payload_format_settings(mapping.column(EventField::Payload));
         warnings::add_column_mapping_warnings(&mapping, &forms, &unsent, dialogue);
+        plan.can_schedule = !warnings::find_delay_columns(table, &unsent).is_empty();
         plan.unsent_columns = Some(unsent.iter().map(|column| column.name.clone()).collect());
     }
     Ok(plan)

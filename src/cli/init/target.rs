@@ -6,13 +6,15 @@ use tailpost_convert::yaml::{YamlMapping, YamlNode};
 use tailpost_core::report::diagnosis;
 use tailpost_learn::placeholder::text_node_with_dollars_escaped;
 
+use super::dialogue::UserDialogue;
 use super::error::InitError;
 use super::kafka_url::{KAFKA_PASSWORD, KafkaUrl};
 use super::topic::is_valid_topic_char;
 use super::variable::SecretVariable;
 
 pub(super) const FORMS: &str = "kafka://HOST:9092, nats://HOST:4222, amqp://HOST:5672, redis://HOST:6379, an \
-    http or https URL, sqs://QUEUE, the ARN of an SQS queue or SNS topic, pubsub://PROJECT/TOPIC, file:PATH, or stdout";
+    http or https URL, sqs://QUEUE, the ARN of an SQS queue or SNS topic, pubsub://PROJECT/TOPIC?region=REGION, file:PATH, \
+    or stdout";
 
 /// A part of a URL's path with this many characters is taken for a token, as in the webhooks of chat services.
 const TOKEN_LENGTH: usize = 20;
@@ -72,8 +74,9 @@ impl SinkTarget {
             }
             ("sqs", Some(queue)) => Some(Self::new(SinkType::Sqs).with_topic(queue)),
             ("pubsub", Some(address)) => {
+                let (address, region) = address.split_once("?region=").unwrap_or((address, ""));
                 let (project, topic) = address.split_once('/').unwrap_or((address, ""));
-                Some(Self::pubsub(project, topic))
+                Some(Self::pubsub(project, topic).with_pubsub_region(region)?)
             }
             ("arn", None) => match rest.split(':').collect::<Vec<_>>()[..] {
                 [_, "sqs", region, account, name] => Some(Self::aws(SinkType::Sqs, region, account, name)),
@@ -134,6 +137,30 @@ impl SinkTarget {
         Self::new(SinkType::Pubsub)
             .with_config_entry("project", project)
             .with_topic(topic)
+    }
+
+    /// An empty region keeps the global endpoint.
+    fn with_pubsub_region(self, region: &str) -> Result<Self, InitError> {
+        if !region.chars().all(|c| c.is_ascii_alphanumeric() || c == '-') {
+            return Err(InitError::Usage(
+                "the region is invalid: expected a name such as europe-west1".into(),
+            ));
+        }
+        Ok(match region {
+            "" => self,
+            _ => self.with_config_entry("endpoint", &format!("https://{region}-pubsub.googleapis.com")),
+        })
+    }
+
+    /// Pub/Sub keeps a key's order only within one region.
+    pub(super) fn ask_for_pubsub_region(mut self, dialogue: &mut UserDialogue) -> Result<Self, InitError> {
+        if self.kind == SinkType::Pubsub && !self.config.contains_key("endpoint") {
+            self =
+                self.with_pubsub_region(&dialogue.ask_user_for_text("The region of Pub/Sub, such as europe-west1"))?;
+            self.warning = (!self.config.contains_key("endpoint"))
+                .then_some("Pub/Sub keeps a key's order only within one region. Name it, as in --to 'pubsub://PROJECT/TOPIC?region=europe-west1'.");
+        }
+        Ok(self)
     }
 
     /// `None` unless the address is `sqs.REGION.amazonaws.com/ACCOUNT/QUEUE`.
@@ -239,9 +266,7 @@ impl SinkTarget {
         match self.kind {
             SinkType::Kafka => (!self.has_topics).then_some("Create the topics, unless the brokers create them."),
             SinkType::Nats => Some("Create a JetStream stream for the subjects."),
-            SinkType::Pubsub => Some(
-                "Create the topics, each with a subscription that has message ordering. Set `endpoint` to their region's.",
-            ),
+            SinkType::Pubsub => Some("Create the topics, each with a subscription that has message ordering."),
             SinkType::Rabbitmq => {
                 Some("Bind a queue to each routing key. Without an exchange, the routing key is the queue's name.")
             }

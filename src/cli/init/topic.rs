@@ -111,7 +111,7 @@ pub(super) fn add_topic_rule(
         return None;
     };
     dialogue.add_warning(format!(
-        "{problem}, so {}. A name of another form makes a dead letter. See --topic.",
+        "{problem}, so {}. A name of another form halts the pipeline. See --topic.",
         renaming.effect
     ));
     // A `default_topic` would hide the names that miss the expression.

@@ -136,7 +136,8 @@ pub(super) fn add_column_mapping_warnings(
     warn_of_unsent_columns(unsent, dialogue);
 }
 
-fn warn_of_delays(table: &FoundTable, unsent: &[&FoundColumn], dialogue: &mut UserDialogue) {
+/// The columns that can say that an event is due later.
+pub(super) fn find_delay_columns<'t>(table: &'t FoundTable, unsent: &[&'t FoundColumn]) -> BTreeSet<&'t str> {
     let times = table.columns.iter().filter_map(|column| {
         let kind = match column.stored_as {
             StoredType::Instant => TimeColumnType::Instant,
@@ -153,6 +154,11 @@ fn warn_of_delays(table: &FoundTable, unsent: &[&FoundColumn], dialogue: &mut Us
     let mut names = BTreeSet::from_iter(columns_with_future_times(&Vec::from_iter(times), Timestamp::now()));
     let unsent_names = unsent.iter().map(|column| column.name.as_str());
     names.extend(unsent_names.filter(|name| name_contains_any_part(name, DELAY_NAMES)));
+    names
+}
+
+fn warn_of_delays(table: &FoundTable, unsent: &[&FoundColumn], dialogue: &mut UserDialogue) {
+    let names = find_delay_columns(table, unsent);
     if !names.is_empty() {
         dialogue.add_warning(format!(
             "tailpost sends each event at its commit, and does not wait for {}, which can have future times. \

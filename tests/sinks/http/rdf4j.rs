@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use crate::support::java::JavaServer;
 use crate::support::relay::Relay;
-use crate::support::{Bed, DEADLINE, Db, EditText, Event, eventually};
+use crate::support::{Bed, DEAD_LETTERS, DEADLINE, Db, EditText, Event, eventually};
 
 const DDL: &str =
     "CREATE TABLE outbox (id text PRIMARY KEY, aggregate_type text, aggregate_id text, event_type text, topic text,
@@ -32,7 +32,7 @@ fn relay(bed: &Bed, server: &JavaServer, changes: &[(&str, &str)]) -> Relay {
     }
     bed.app().run(DDL);
     let url = format!("http://{}{REPOSITORY}", server.address);
-    let mut relay = bed.relay(&pipeline).env("GRAPHDB_URL", &url);
+    let mut relay = bed.relay(&(pipeline + DEAD_LETTERS)).env("GRAPHDB_URL", &url);
     relay.start();
     relay.wait_ready();
     relay
@@ -95,7 +95,7 @@ fn sparql_updates_are_applied_in_order_per_key_and_a_malformed_one_is_dead_lette
     );
     let titles = values(&server, "SELECT ?o WHERE { ?s <urn:title> ?o }");
     assert_eq!(titles, ["state 31"; 5]);
-    let letter = &relay.letters("graphdb-dead.sqlite")[0].letter;
+    let letter = &relay.letters("dead.sqlite")[0].letter;
     assert_eq!(letter.event_id, "r-2-100");
     assert!(letter.error.contains("MALFORMED QUERY"), "{}", letter.error);
 }
@@ -127,7 +127,7 @@ fn a_missing_repository_halts_the_pipeline_and_loses_no_rdf_statement() {
     let parts = values(&server, "SELECT ?o WHERE { <urn:record:r-1> <urn:part> ?o }");
     let parts: BTreeSet<&str> = parts.iter().map(String::as_str).collect();
     assert_eq!(parts, BTreeSet::from(["1", "2", "3", "4", "5", "7"]));
-    let letter = &relay.letters("graphdb-dead.sqlite")[0].letter;
+    let letter = &relay.letters("dead.sqlite")[0].letter;
     assert!(letter.error.contains("MALFORMED DATA"), "{}", letter.error);
 }
 

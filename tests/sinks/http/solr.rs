@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use crate::support::java::JavaServer;
 use crate::support::relay::Relay;
-use crate::support::{Bed, DEADLINE, Db, EditText, Event, eventually};
+use crate::support::{Bed, DEAD_LETTERS, DEADLINE, Db, EditText, Event, eventually};
 
 const DDL: &str =
     "CREATE TABLE outbox (id text PRIMARY KEY, aggregate_type text, aggregate_id text, event_type text, topic text,
@@ -25,7 +25,7 @@ fn relay(bed: &Bed, core: &str) -> Relay {
     };
     let pipeline = format!(
         "apiVersion: tailpost/v1\nkind: Pipeline\nmetadata: {{name: <name>}}\nspec:\n  \
-         source: {{type: <type>, config: {{<source>, {source}}}}}\n  processors:{sink}"
+         source: {{type: <type>, config: {{<source>, {source}}}}}\n  processors:{sink}{DEAD_LETTERS}"
     );
     if bed.db() == Db::Postgres {
         bed.app().run(DDL);
@@ -95,7 +95,7 @@ fn a_refused_document_is_dead_lettered_and_its_record_goes_on(db: Db) {
     let third = &documents(&solr)["r-3"];
     assert_eq!(third, &json!({"id": "r-3", "title_t": "state 20", "rows": 20}));
 
-    let letters = relay.letters("solr-dead.sqlite");
+    let letters = relay.letters("dead.sqlite");
     let of = |id: &str| {
         let mut letters = letters.iter().map(|kept| &kept.letter);
         letters.find(|letter| letter.event_id == id).expect("a letter")

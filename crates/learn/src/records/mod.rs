@@ -133,7 +133,7 @@ pub fn warn_of_refused_rows(pipeline: &Pipeline, rows: &[ChangeEvent], remarks: 
         let (refused, all) = (errors.len(), rows.len());
         remarks.warnings.push(
             diagnosis!(
-                "This file makes dead letters of {refused} of the {rows}: {}",
+                "This file cannot send {refused} of the {rows}: {}",
                 error.problem,
                 rows = count_of(all, "newest rows")
             )

@@ -65,7 +65,7 @@ fn map_values_to_topics<'r>(field: &PairedField, records: &[&'r Record]) -> Opti
     (field.is_column() && topics.len() <= MAX_KINDS.min(records.len() / 2)).then_some(topics)
 }
 
-/// The route matches only the known values, so that another one makes a dead letter instead of going to a wrong topic.
+/// The route matches only the known values, so that another one halts the pipeline instead of going to a wrong topic.
 fn build_route(column: &str, topics: &TopicByValue<'_>) -> YamlNode {
     let rule = |keeps: &dyn Fn(&str) -> bool, replacement: YamlNode, mut rule: YamlMapping| {
         let values = topics.iter().filter(|(_, topic)| keeps(topic));
@@ -102,7 +102,7 @@ pub fn warn_of_listed_topics(
     }
     if processor.contains_key("route") {
         remarks.warnings.push(
-            "The `route` knows only the values of the newest rows, and another value makes a dead letter. Add each rare value \
+            "The `route` knows only the values of the newest rows, and another value halts the pipeline. Add each rare value \
              to `route.regex`, and to the `regex` of its topic.".to_owned(),
         );
     }
