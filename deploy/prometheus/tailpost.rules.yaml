@@ -44,6 +44,12 @@ groups:
         annotations:
           summary: "Pipeline {{ $labels.pipeline }} skips events that its pipeline file no longer selects"
           description: "Put the prefix or table back into the pipeline file, or confirm the change by starting once with --accept-gap."
+      - alert: TailpostDropped
+        expr: tailpost_dropping_events > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "A target or a consumer drops events of pipeline {{ $labels.pipeline }}"
+          description: "Different events have the same id, or a topic has no reader. tailpost status names the cause and the remedy."
       - alert: TailpostUnmarkedRows
         expr: tailpost_marks_failing > 0
         for: 1m

@@ -42,8 +42,11 @@ fn give_up_skips_a_blocking_event_and_keeps_it_replayable_without_a_dead_letter_
     relay.run_once();
     assert_eq!(bed.values(2), ["1", "4"]);
     assert!(relay.log().contains("given-up events wait"));
+    // The printed command is valid, and finds that the events still fail.
     run_command(
-        &relay.log().edit("--given-up --all", "--given-up --all --dry-run"),
+        &relay
+            .log()
+            .edit("--given-up --all", "--given-up --all --dry-run | grep would.fail"),
         "tailpost dlq replay",
     );
     assert_ended(
@@ -119,6 +122,17 @@ fn the_give_up_command_skips_an_event_for_the_one_of_two_sinks_that_refuses_it()
         Vec::from_iter(target.requests().iter().map(|request| request.text().to_owned())),
         ["1", "2"]
     );
+}
+
+#[test]
+fn give_up_refuses_an_optional_sink_because_its_dead_letter_could_be_lost() {
+    let (bed, target) = (Bed::new(Db::Postgres), Target::new(|_, _| Answer::Status(400)));
+    let optional = format!(
+        "    - {{type: http, config: {{id: web, url: '{}', required: false}}}}\n",
+        target.url()
+    );
+    let relay = bed.relay(&format!("{ANY_OUTBOX}{optional}"));
+    assert_ended(&give_up(&relay, &["0/1", "--sink", "web"]), 1, "`required: false`");
 }
 
 #[test]

@@ -84,7 +84,7 @@ impl DeadLettered {
         let events = [
             refused("1", "placed", "a"),
             refused("2", "paid", "b"),
-            Event::of("\"bad-3\"").event_type("placed").key("a"),
+            Event::of("\"bad-3\"").event_type("placed").key("c"),
             refused("4", "placed", "a"),
             taken("good-5", "placed", "a"),
         ];
@@ -305,7 +305,7 @@ fn letters_are_sent_again_in_their_order_and_not_twice(dead_lettered: &mut DeadL
             "is not a URL",
         );
     }
-    let said = dead_lettered.done("replay", &["--all", "--dry-run"]);
+    let said = dead_lettered.run("replay", &["--all", "--dry-run"]).stdout;
     assert!(said.ends_with("3 would be sent, 1 would fail, 0 left out\n"), "{said}");
     assert_eq!(dead_lettered.replays().len(), 0);
 
@@ -366,27 +366,31 @@ fn dead_letters_in_a_topic_are_replayed_in_order_and_only_once() {
 }
 
 #[test]
-fn a_refused_dead_letter_in_a_group_fails_alone_and_the_others_are_marked() {
+fn a_refused_dead_letter_in_a_group_stops_only_its_key_and_the_others_are_marked() {
     let mut dead_lettered = DeadLettered::in_topic();
-    let mut events = Vec::from_iter((6..30).map(|number| refused(&number.to_string(), "placed", "a")));
+    let mut events = Vec::from_iter((6..30).map(|number| refused(&number.to_string(), "placed", &number.to_string())));
     let noise = String::from_iter((0..LIMIT).map(|_| rand::random::<u64>().to_string()));
-    events.insert(15, taken(&format!("huge {noise}"), "placed", "a"));
+    events.insert(15, taken(&format!("huge {noise}"), "placed", "22"));
     let bed = &dead_lettered.bed;
     bed.app().emit_all(&events).unwrap();
     dead_lettered.relay.wait_settled(30);
     bed.kafka.alter_topic(&bed.events(), &[("max.message.bytes", "10000")]);
     let ids = dead_lettered.ids(&[]);
     let said = dead_lettered.run("replay", &["--all"]).stdout;
-    assert!(said.ends_with("27 published, 2 failed, 0 left out\n"), "{said}");
+    assert!(said.ends_with("26 published, 2 failed, 1 left out\n"), "{said}");
     assert_eq!(
         Vec::from_iter(said.lines().filter_map(|line| Some(line.split_once('\t')?.0))),
         ids
     );
-    let names = [1, 2, 4].into_iter().chain(6..30).map(|number| format!("bad-{number}"));
+    let names = [1, 2, 4]
+        .into_iter()
+        .chain(6..22)
+        .chain(23..30)
+        .map(|number| format!("bad-{number}"));
     assert_eq!(dead_lettered.replayed_names(), Vec::from_iter(names));
     assert_eq!(
         dead_lettered.ids(&["--replayed", "no"]),
-        [2, 19].map(|index| ids[index].clone())
+        [2, 19, 21].map(|index| ids[index].clone())
     );
 }
 

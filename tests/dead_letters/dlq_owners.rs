@@ -186,10 +186,10 @@ fn the_replay_of_one_dead_letter_fails_if_its_sink_was_renamed() {
         refused.code == 1 && refused.stderr.contains("has the id `k1`"),
         "{refused:?}"
     );
+    let all = owner.dlq("replay", &["--all"]);
     assert!(
-        owner
-            .done("replay", &["--all"])
-            .ends_with("0 published, 0 failed, 1 left out\n")
+        all.code == 1 && all.stdout.ends_with("0 published, 0 failed, 1 left out\n"),
+        "{all:?}"
     );
     owner.relay.rewrite(&mended);
     owner.done("replay", &[id]);

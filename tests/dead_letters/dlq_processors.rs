@@ -84,7 +84,7 @@ fn a_replay_equals_a_first_delivery(bed: &Bed, outbox: &str, store: &str, write:
     replay(
         &relay,
         &["--sink", "k1", "--dry-run"],
-        0,
+        1,
         "2 would be sent, 1 would fail, 0 left out",
     );
     replay(&relay, &sink, 1, "2 published, 1 failed, 0 left out");
@@ -155,7 +155,7 @@ fn a_replay_to_another_topic_sends_the_unprocessed_event_only_with_the_as_is_fla
     replay(
         &relay,
         &["--all", "--again"],
-        0,
+        1,
         "left out: the pipeline file skips its event",
     );
 }

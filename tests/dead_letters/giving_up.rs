@@ -53,32 +53,32 @@ over_each!(retry_settings_in_an_event_override_the_settings_of_the_sink:
     #[ignore] postgres, #[ignore] mysql, #[ignore] mariadb);
 fn retry_settings_in_an_event_override_the_settings_of_the_sink(db: Db) {
     let bed = Bed::new(db);
-    let target = Target::new(|_, _| Answer::Status(500));
+    let target = Target::new(|request, _| Answer::Status(if request.text() == "1" { 200 } else { 500 }));
     // The test outbox has no columns for these settings, so two others stand in. With the sink's own delay, the test
     // would not end.
     let columns = "columns: {max_attempts: aggregate_type, base_delay_ms: event_type}";
-    let relay = started(
-        &bed,
-        &to_http(&target, columns, "max_attempts: 1, base_delay: 1h, max_delay: 1h"),
-    );
+    let pipeline = to_http(&target, columns, "max_attempts: 1, base_delay: 1h, max_delay: 1h");
+    let relay = started(&bed, &pipeline);
     let event = |id: &str, attempts: &str| {
         Event::of(format!("\"{id}\""))
             .id(id)
             .key(id)
             .aggregate_type(attempts)
-            .event_type("5")
+            .event_type("100")
     };
-    let mut app = bed.app();
-    app.emit(&event("four", "4"));
-    app.emit(&event("two", "2"));
-    app.emit(&Event::of("\"plain\"").id("plain"));
-    app.emit(&event("wrong", "many"));
-    let (lines, errors) = dead_letters(&relay, 4);
+    // The last event shows that the target works.
+    let events = [
+        event("four", "4"),
+        event("two", "2"),
+        event("wrong", "many"),
+        Event::of("1"),
+    ];
+    bed.app().emit_all(&events).unwrap();
+    let (lines, errors) = dead_letters(&relay, 3);
     assert_eq!(
         lines,
         [
             "four max_retries_exceeded exhausted",
-            "plain max_retries_exceeded exhausted",
             "two max_retries_exceeded exhausted",
             "wrong poison_message invalid"
         ]
@@ -89,7 +89,7 @@ fn retry_settings_in_an_event_override_the_settings_of_the_sink(db: Db) {
     );
     let requests = target.requests();
     let attempts = |id: &str| requests.iter().filter(|request| request.text().contains(id)).count();
-    assert_eq!(["four", "two", "plain", "wrong"].map(attempts), [4, 2, 1, 0]);
+    assert_eq!(["four", "two", "wrong"].map(attempts), [4, 2, 0]);
 }
 
 /// The target never accepts an event, and its answer does not count towards `max_attempts`.

@@ -3,6 +3,7 @@
 mod dlq;
 mod dlq_owners;
 mod dlq_processors;
+mod exit_codes;
 mod giving_up;
 mod notices;
 mod policies;

@@ -654,8 +654,7 @@ fn killed_around_dead_letters(bed: &Bed, pipeline: &str, points: &[&str]) -> usi
         relay.wait_killed();
     }
     relay.arm(None);
-    relay.start_with(&["--once"]);
-    assert_eq!(relay.wait_exit(DEADLINE), 0);
+    relay.run_once();
     let mut repeated = 0;
     for (topic, dead) in [("events", false), ("dead", true)] {
         let mut reader = bed.committed_reader(&[topic]);

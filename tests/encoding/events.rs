@@ -303,7 +303,11 @@ fn assert_original_is_replayed_by_id(mask: &str) {
         .run(r#"INSERT INTO events (id, payload) VALUES ('e1', '{"tags": [7]}')"#);
     relay.run_once();
     relay.rewrite(&bed.fill(&file));
-    assert!(stdout_of(&relay, &["replay"], &["--since", "1h"]).contains("replayed 0 events"));
+    let whole = relay.command(&["replay"], &["--since", "1h"]);
+    assert!(
+        whole.code == 1 && whole.stdout.contains("replayed 0 events"),
+        "{whole:?}"
+    );
     assert!(stdout_of(&relay, &["replay"], &["--since", "1h", "--id", "e1"]).contains("replayed 1 event"));
     assert_eq!(
         bed.reader(&["events"]).exactly(1)[0].value,

@@ -3,7 +3,7 @@
 use super::newcomer::Newcomer;
 use crate::support::beds::kept_rows;
 use crate::support::registry::{SchemaType, TestRegistry};
-use crate::support::{DEADLINE, Db, variable};
+use crate::support::{Db, variable};
 
 #[test]
 fn init_writes_a_login_and_a_registry_that_also_serve_the_checkpoint_and_the_dead_letters() {
@@ -36,7 +36,7 @@ fn init_writes_a_login_and_a_registry_that_also_serve_the_checkpoint_and_the_dea
         Some(schema.with_wire_prefix(&[2]))
     );
 
-    let (without_letters, _) = ended.stdout.split_once("  dead_letter:").unwrap();
+    let without_letters = &ended.stdout;
     let in_kafka = format!(
         "  dead_letter: {{type: kafka, config: {{topic: {letters}}}}}\n{}",
         kept_rows::IN_A_TOPIC
@@ -44,7 +44,6 @@ fn init_writes_a_login_and_a_registry_that_also_serve_the_checkpoint_and_the_dea
     relay.rewrite(&user.bed.fill(&format!("{without_letters}{in_kafka}")));
     user.bed.app().run("INSERT INTO outbox (payload) VALUES ('[]')");
     std::fs::remove_dir_all(relay.state_dir()).unwrap();
-    relay.start_with(&["--once", "--from-slot"]);
-    assert_eq!(relay.wait_exit(DEADLINE), 0);
+    relay.run_once_with(&["--from-slot"]);
     user.bed.reader(&["letters"]).exactly(1);
 }

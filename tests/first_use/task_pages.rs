@@ -86,7 +86,19 @@ fn the_page_about_dead_letters_repairs_an_event_that_was_too_large() {
     let bed = &operator.user.bed;
     let large = operator.event.edit("99", &format!("\"{}\"", "x".repeat(1_100_000)));
     bed.app().run(&large.edit("'42'", "'43'"));
-    operator.run("tailpost run orders.yaml");
+    // The file of `init` halts, until the user chooses the section in its comment.
+    assert!(
+        operator
+            .run("! tailpost run orders.yaml")
+            .contains("tailpost give-up --stopped")
+    );
+    let file = operator.user.read("orders.yaml").edit("# dead_letter:", "dead_letter:");
+    fs::write(operator.user.path("orders.yaml"), file).unwrap();
+    assert!(
+        operator
+            .run("! tailpost run orders.yaml")
+            .contains("has stored 1 dead letter")
+    );
     assert_shows(&operator.run(&find), &found);
     bed.kafka
         .alter_topic(&bed.events(), &[("max.message.bytes", "2000000")]);

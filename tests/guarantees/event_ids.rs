@@ -124,7 +124,9 @@ fn duplicate_event_ids_warn_once_and_event_id_null_makes_ids_unique(db: Db) {
     let mut publish = |pipeline: &str, ids: &[&str]| {
         relay.rewrite(&bed.fill(pipeline));
         relay.start_ready();
-        ids.iter().for_each(|id| bed.app().emit(&Event::of("1").id(*id)));
+        for (number, id) in ids.iter().enumerate() {
+            bed.app().emit(&Event::of(number.to_string()).id(*id));
+        }
         relay.wait_published(ids.len() as u64);
         relay.stop();
         relay.count_log(WARNING)

@@ -129,7 +129,7 @@ fn each_command_of_the_runbook_works() {
     }
 
     let bed = MysqlBed::new(Flavor::Mysql);
-    let target = Target::new(|_, _| Answer::Status(500));
+    let target = Target::new(|request, _| Answer::Status(if request.text() == "0" { 200 } else { 500 }));
     let mut relay = bed.relay(&PIPELINE.edit("<url>", &target.url()));
     fs::copy(
         relay.pipeline_file(),
@@ -139,7 +139,10 @@ fn each_command_of_the_runbook_works() {
     relay.start();
     relay.wait_ready();
     let mut app = App::Mysql(bed.app());
+    // The second event shows that the target works.
     app.emit(&Event::of("1").key("1"));
+    target.wait(1);
+    app.emit(&Event::of("0").key("0"));
     // Rows of other tests' tables are received too, so the count of settled events proves nothing.
     eventually(DEADLINE, "the event is dead-lettered", || {
         relay.dead_lettered("max_retries_exceeded") == 1
@@ -161,7 +164,7 @@ fn each_command_of_the_runbook_works() {
 
     // Events after the exported position are repeated when that position is imported.
     app.emit(&Event::of("2").key("1"));
-    relay.wait_published(1);
+    relay.wait_published(2);
     relay.sigterm();
     assert_eq!(relay.wait_exit(DEADLINE), 0);
     let came = |text: &str| {

@@ -125,7 +125,8 @@ fn an_event_that_makes_a_healthy_server_hang_up_waits_until_there_is_evidence() 
     );
 
     target.answer_probes(Some(501));
-    relay.wait_published(1);
+    bed.app().emit(&Event::of("3").key("b"));
+    relay.wait_published(2);
     let error = relay.letters("dead.sqlite").remove(0).letter.error;
     assert!(error.contains("answered other requests"), "{error}");
 }
@@ -141,4 +142,27 @@ fn other_events_are_the_evidence_if_the_server_ignores_probes() {
         bed.app().emit(&Event::of("2").key("b"));
         relay.dead_lettered("max_retries_exceeded") == 1
     });
+}
+
+#[test]
+fn a_target_that_fails_every_event_makes_no_dead_letters_and_gets_them_in_order_later() {
+    for failure in [
+        Answer::Status(500),
+        Answer::Status(404),
+        Answer::Status(302),
+        Answer::Cut,
+    ] {
+        let (bed, target) = (Bed::new(Db::Postgres), Target::new(|_, _| Answer::Status(200)));
+        let mut relay = bed.relay(&(target.pipeline(ONE_QUICK_ATTEMPT) + DEAD_LETTERS));
+        relay.start_ready();
+        bed.app().emit(&Event::of("0").key("a"));
+        relay.wait_published(1);
+        target.behave(move |_, _| failure.clone());
+        let events = [("1", "a"), ("2", "a"), ("3", "b")].map(|(payload, key)| Event::of(payload).key(key));
+        bed.app().emit_all(&events).unwrap();
+        assert!(target.wait(12).iter().all(|request| request.text() != "2"));
+        target.behave(|_, _| Answer::Status(200));
+        relay.wait_published(4);
+        assert_eq!(relay.letters("dead.sqlite"), []);
+    }
 }

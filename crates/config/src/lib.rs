@@ -53,7 +53,7 @@ pub use pipeline::{
     FilterConfig, GtidStart, HeaderNames, HostPort, HttpAuth, HttpBodyFormat, HttpMethod, HttpSinkConfig,
     HttpStatusSet, KafkaConfig, KafkaLogin, KeyEncoding, Mark, MarkValue, MarksConfig, MongodbSourceConfig,
     MongodbStart, MysqlSourceConfig, MysqlStart, NatsBucket, NatsConfig, NatsLogin, OauthClient, OnFenced, OnMissing,
-    OnNull, OnUpdate, OrderingConfig, OutboxColumns, OutboxConfig, OversizedDeadLetter, PasswordSource,
+    OnNoReader, OnNull, OnUpdate, OrderingConfig, OutboxColumns, OutboxConfig, OversizedDeadLetter, PasswordSource,
     PayloadEncoding, Pipeline, PostgresSourceConfig, PostgresStart, ProcessorConfig, PubsubConfig, QueueConfig,
     QueueSendConfig, QueueServers, QueueTarget, RESERVED_HEADERS, RabbitmqConfig, RedisConfig, RedisDurability,
     RedisEntry, RedisSentinel, RedisTopology, RedisTrim, RetryConfig, SchemaChoice, SchemaFormat, SchemaRegistration,

@@ -162,16 +162,16 @@ impl Acks {
         self.0.wake_relay_unless_already_notified();
     }
 
-    /// Reports that the target took the record for a repeat of another event. Must be called before the record is
-    /// acknowledged.
-    pub fn report_dropped_as_duplicate(&self, seq: Seq) {
+    /// Reports that the target has not kept the record, because of its id or for lack of a reader. Must be called before
+    /// the record is acknowledged.
+    pub fn report_dropped_by_target(&self, seq: Seq) {
         if let Some(dropped) = &mut *self.0.dropped.lock().unwrap_or_else(PoisonError::into_inner) {
             dropped.push(seq);
         }
     }
 
-    /// Takes the reports of [`Self::report_dropped_as_duplicate`]. They are collected from the first call on.
-    pub fn take_dropped_as_duplicates(&self) -> Vec<Seq> {
+    /// Takes the reports of [`Self::report_dropped_by_target`]. They are collected from the first call on.
+    pub fn take_dropped_by_target(&self) -> Vec<Seq> {
         let mut dropped = self.0.dropped.lock().unwrap_or_else(PoisonError::into_inner);
         dropped.replace(Vec::new()).unwrap_or_default()
     }

@@ -141,6 +141,8 @@ pub struct SinkReport {
     pub(crate) busy_key: Option<BusyKey>,
     /// A risk that does not keep the sink from working.
     pub(crate) warning: Option<Diagnosis>,
+    /// Why the target or its consumers have dropped events since the last reload.
+    pub(crate) dropped: Vec<Diagnosis>,
     pub retry: Option<SinkRetryReport>,
     /// The oldest few of the events that are being retried.
     pub(crate) retried_events: Vec<RetriedEvent>,
@@ -168,6 +170,7 @@ impl From<SinkSnapshot> for SinkReport {
             refuses_all: sink.refuses_all,
             busy_key: sink.busy_key,
             warning: sink.warning,
+            dropped: sink.dropped,
             retry: sink.retry.map(SinkRetryReport::from),
             retried_events: sink.retried_events,
             published: sink.published,
@@ -745,6 +748,7 @@ pub(super) mod tests {
         report.pipelines[0].not_captured.push("a table".into());
         report.pipelines[0].denied.push("a right".into());
         for pipeline in &mut report.pipelines {
+            pipeline.sinks[0].dropped = vec!["a cause".into()];
             pipeline.sinks[0].busy_key = Some(BusyKey::default());
             pipeline.sinks[0].retried_events = vec![RetriedEvent::default()];
             pipeline.kept_rows = Some(KeptRows { rows: 0, text: None });

@@ -23,6 +23,7 @@ pub(super) enum Fact {
     SinkProblem,
     Published,
     DroppedAsRepeats,
+    Dropped,
     Backfill,
     Pending,
     Claimed,
@@ -65,6 +66,7 @@ impl Fact {
             Self::SinkProblem => "problem",
             Self::Published => "published",
             Self::DroppedAsRepeats => "deduplicated",
+            Self::Dropped => "dropped",
             Self::Backfill => "backfill",
             Self::Pending => "pending",
             Self::Claimed => "claimed",
@@ -177,6 +179,9 @@ pub(super) fn status_detail_lines(pipeline: &PipelineReport) -> Vec<StatusLine> 
             .as_ref()
             .map(|marks| format!("{} written, {} pending", marks.written, marks.pending)),
     );
+    for text in p.sinks.iter().flat_map(|sink| &sink.dropped) {
+        say(Fact::Dropped, Some(text.line()));
+    }
     say(Fact::UnmarkedRows, p.describe_unmarked_rows().map(|found| found.line()));
     say(
         Fact::KeptRows,

@@ -48,6 +48,15 @@ impl DeadLetteredEvents {
         self.from_log.values().map(surplus).sum()
     }
 
+    pub fn copy_without_counts(&self) -> Self {
+        let from_log = self.from_log.keys().map(|event| (event.clone(), RowMatches::default()));
+        Self {
+            positions: self.positions.clone(),
+            from_log: from_log.collect(),
+            left_out: AtomicU64::new(0),
+        }
+    }
+
     pub fn add(&mut self, position: String, event_id: String, key: Option<Bytes>) {
         if RowIdentity::parse(&position).is_none() {
             self.from_log.entry((event_id.into_bytes(), key)).or_default().letters += 1;

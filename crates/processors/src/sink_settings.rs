@@ -108,7 +108,7 @@ impl<'a> SinkRecordSettings<'a> {
         sink_settings.database_of_messages = pipeline.source.database_of_messages();
         sink_settings.has_tables = pipeline.source.selects_non_outbox_tables();
         if let Some(QueueTarget::Nats(_) | QueueTarget::Aws(_)) = pipeline.sink.queue_target() {
-            sink_settings.id_scopes = Some(EventIdNamespaces::new(&pipeline.source, bare_ids));
+            sink_settings.id_scopes = Some(EventIdNamespaces::new(pipeline, bare_ids));
         }
         if pipeline.audit.is_some() || pipeline.dispatches.is_some() {
             sink_settings

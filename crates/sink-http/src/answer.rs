@@ -6,8 +6,8 @@ use reqwest::header::{HeaderMap, LOCATION};
 use tailpost_clients::http::parse_retry_after;
 use tailpost_config as config;
 use tailpost_core::delivery::RecordFault;
-use tailpost_core::report::diagnosis;
 use tailpost_core::report::error_text::one_line_excerpt;
+use tailpost_core::report::{Diagnosis, diagnosis};
 use tailpost_sink::engine::{AttemptFailure, DeliveryVerdict};
 
 /// Turns the refusal for a 409 response into a retry, because an earlier request for the same event may still be
@@ -92,19 +92,28 @@ impl StatusCodeRules {
                 "if the target has moved, set `url` to its new address; if the redirect leads to a login page, \
                  correct the sink's credentials",
             );
-            return DeliveryVerdict::Refused {
-                why,
-                said,
-                fault: RecordFault::Refused,
-            };
+            return refusal(status, why, said);
         }
-        DeliveryVerdict::Refused {
-            why: diagnosis!(
-                "{answer}: the event is refused, because this status is neither in `success` nor in `retry_on`"
-            ),
+        let why =
+            diagnosis!("{answer}: the event is refused, because this status is neither in `success` nor in `retry_on`");
+        refusal(status, why, said)
+    }
+}
+
+fn refusal(status: u16, why: Diagnosis, said: String) -> DeliveryVerdict {
+    match status {
+        // Only these statuses are about the request's content. A broken target gives the others to every event.
+        400 | 409 | 412..=414 | 422 | 431 => DeliveryVerdict::Refused {
+            why,
             said,
             fault: RecordFault::Refused,
-        }
+        },
+        _ => DeliveryVerdict::Later {
+            why,
+            said,
+            after: None,
+            how: AttemptFailure::RefusedOrBroken,
+        },
     }
 }
 
@@ -146,7 +155,13 @@ mod tests {
         ));
         assert!(matches!(verdict(401, &[], b""), DeliveryVerdict::Forbidden { .. }));
         let refused = |status, headers: &[_], body: &[u8]| match verdict(status, headers, body) {
-            DeliveryVerdict::Refused { why, said, .. } => (why.line(), said),
+            DeliveryVerdict::Refused { why, said, .. } if status == 400 => (why.line(), said),
+            DeliveryVerdict::Later {
+                why,
+                said,
+                how: AttemptFailure::RefusedOrBroken,
+                ..
+            } => (why.line(), said),
             other => panic!("{other:?}"),
         };
         let why =

@@ -41,6 +41,7 @@ const MAX_CONCURRENCY: usize = 64;
 /// A certificate or key cannot be used.
 pub fn start(
     config: &config::HttpSinkConfig,
+    on_rejected: config::ErrorPolicy,
     acks: Acks,
     status: Arc<PipelineStatus>,
 ) -> Result<EngineSink, HttpClientError> {
@@ -63,6 +64,7 @@ pub fn start(
             ConcurrencyLimit::fixed,
         ),
         retry: config.retry,
+        on_rejected,
     };
     Ok(EngineSink::start(target, settings, acks, status))
 }

@@ -90,12 +90,13 @@ impl TargetClient for HttpTarget {
                  it a dead letter",
             ),
             AttemptFailure::TimedOutByEvent => slow_target(),
-            AttemptFailure::Denied => return None,
+            AttemptFailure::Denied | AttemptFailure::Unread => return None,
             AttemptFailure::Certificate => refused_certificate(),
-            AttemptFailure::CutByEvent | AttemptFailure::Answered | AttemptFailure::Missing => {
-                diagnosis!("expected a complete answer with a status in `success`")
-                    .with_remedy("check the target; the request is retried")
-            }
+            AttemptFailure::CutByEvent
+            | AttemptFailure::Answered
+            | AttemptFailure::Missing
+            | AttemptFailure::RefusedOrBroken => diagnosis!("expected a complete answer with a status in `success`")
+                .with_remedy("check the target; the request is retried"),
         })
     }
 }

@@ -2,12 +2,12 @@
 //!
 //! Begin with [`start`]. Each queue is a client behind the [delivery engine](tailpost_sink::engine).
 
-mod awaited_topics;
 mod aws;
 mod message;
 mod nats;
 mod pubsub;
 mod rabbitmq;
+mod reader_guard;
 mod redis;
 mod shared_connection;
 
@@ -16,8 +16,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 pub use nats::build_headers as build_nats_headers;
+use reader_guard::ReaderGuard;
 pub use redis::{ABSENT_IN_REDIS, RedisExactlyOnceSink, RedisTransactionParts, StreamsToTrim};
-use tailpost_config::{AwsService, Pipeline, QueueConfig, QueueTarget};
+use tailpost_config::{AwsService, ErrorPolicy, Pipeline, QueueConfig, QueueTarget};
 use tailpost_core::acks::Acks;
 use tailpost_core::record::Record;
 use tailpost_core::report::diagnosis;
@@ -33,9 +34,12 @@ const ONE_TOPIC: BatchTopics = BatchTopics::One { look_ahead: 1000 };
 /// How long `tailpost check` waits for one target.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Creates a sink that delivers at least once. Must be called within a Tokio runtime.
+/// Creates a sink that delivers at least once. `named_topics` are those that the pipeline file names. Must be called
+/// within a Tokio runtime.
 pub fn start(
     config: &QueueConfig,
+    on_rejected: ErrorPolicy,
+    named_topics: &[Arc<str>],
     streams_to_trim: &StreamsToTrim,
     acks: Acks,
     status: Arc<PipelineStatus>,
@@ -49,18 +53,16 @@ pub fn start(
         },
         concurrency: ConcurrencyLimit::fixed(config.sending.concurrency),
         retry: config.sending.retry,
+        on_rejected,
     };
     match &config.target {
         QueueTarget::Nats(nats) => {
             let longest = nats.max_in_flight_per_key;
             let settings = settings(BATCH_BYTES, BatchTopics::Any, RecordsPerKey::OneOrRun { longest });
             if nats.jetstream {
-                EngineSink::start(
-                    nats::JetstreamClient::new(nats, settings.retry.attempt_timeout),
-                    settings,
-                    acks,
-                    status,
-                )
+                let client = nats::JetstreamClient::new(nats, settings.retry.attempt_timeout);
+                let client = ReaderGuard::new(client, nats.on_no_reader, named_topics, &acks, &status);
+                EngineSink::start(client, settings, acks, status)
             } else {
                 EngineSink::start(nats::CoreNatsClient::new(nats), settings, acks, status)
             }
@@ -79,16 +81,14 @@ pub fn start(
                 ONE_TOPIC,
                 RecordsPerKey::AtMost(aws.max_in_flight_per_key),
             );
-            EngineSink::start(aws::AwsSender::new(aws), settings, acks, status)
+            let client = ReaderGuard::new(aws::AwsSender::new(aws), aws.on_no_reader, named_topics, &acks, &status);
+            EngineSink::start(client, settings, acks, status)
         }
         QueueTarget::Pubsub(pubsub) => {
             let settings = settings(BATCH_BYTES, ONE_TOPIC, RecordsPerKey::OnlyThatKey);
-            EngineSink::start(
-                pubsub::PubsubSender::new(pubsub, &config.sending.ordering),
-                settings,
-                acks,
-                status,
-            )
+            let client = pubsub::PubsubSender::new(pubsub, &config.sending.ordering);
+            let client = ReaderGuard::new(client, pubsub.on_no_reader, named_topics, &acks, &status);
+            EngineSink::start(client, settings, acks, status)
         }
         QueueTarget::Redis(redis) => {
             let client = redis::RedisStreamsClient::new(redis, streams_to_trim.clone(), Arc::clone(&status));

@@ -2,8 +2,10 @@
 //!
 //! Dead letters are sent in groups, and each group is marked before the next is sent. So an interrupted replay leaves
 //! at most one group sent but not marked. Only Kafka keeps the order within a group, so other targets get groups of one.
+//!
+//! A key stops at its first dead letter that fails. So a group has only one dead letter of each key.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashMap};
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -13,7 +15,7 @@ use clap::Args;
 use serde_json::json;
 use tailpost_cleanup::{ReplayedRowsFile, ReplayedSink};
 use tailpost_config::syntax::quantity::{DURATION, parse_duration};
-use tailpost_config::{DispatchOutputConfig, Pipeline, SchemaRegistration, SinkConfig};
+use tailpost_config::{DispatchOutputConfig, OrderingConfig, Pipeline, SchemaRegistration, SinkConfig};
 use tailpost_core::dead_letter::dead_letter_headers;
 use tailpost_core::receipt::{RowDigest, SchemaRefs};
 use tailpost_core::record::{Header, OrderingKey, REPLAYED_AT, Record};
@@ -22,9 +24,7 @@ use tailpost_core::status::trace::span::ParentSpan;
 use tailpost_core::time::calendar::format_rfc3339_millis;
 use tailpost_processors::{was_refused_after_masking, with_remedy_for_masked_event};
 use tailpost_readers::read_back::NewerIf;
-use tailpost_readers::replay::newer_records::{
-    NewerRecordGuard, ReplayedTopics, may_erase_newer_record, warn_if_newer_records_may_be_erased,
-};
+use tailpost_readers::replay::newer_records::{NewerRecordGuard, may_erase_newer_record};
 use tailpost_stores::audit::{AuditEntry, AuditOutcome, DispatchLog, ReplayedAuditLines};
 use tailpost_stores::dead_letters::access::OpenedDeadLetterStore;
 use tailpost_stores::dead_letters::given_up::uses_given_up_events_store;
@@ -134,8 +134,6 @@ fn parse_timeout(text: &str) -> Result<Duration, ParseValueError> {
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 /// A group is sent once it has this many bytes, so that it fits into the time limit of one dead letter.
 const GROUP_BYTES: usize = 1024 * 1024;
-/// A dry run must end even if the target is away.
-const COMPACTION_CHECK_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The number of dead letters with each outcome.
 #[derive(Debug, Default)]
@@ -229,7 +227,7 @@ pub(super) async fn run(
         (false, _) => format!("{published} published, {failed} failed, {left_out} left out\n"),
     })?;
     result?;
-    Ok(if failed == 0 || arguments.dry_run {
+    Ok(if failed == 0 && left_out == 0 {
         cli::SUCCESS
     } else {
         ExitCode::from(cli::FAILURE)
@@ -241,9 +239,24 @@ struct SinkForReplay {
     pipeline: Pipeline,
     encoder: ReplayEncoder,
     sender: ReplaySender,
-    topics: ReplayedTopics,
     guard: Option<Arc<NewerRecordGuard>>,
-    compaction_check: AbortOnDropHandle<()>,
+    /// For each stopped key, its dead letter that has failed.
+    stopped_keys: HashMap<OrderingKey, DeadLetterId>,
+}
+
+impl SinkForReplay {
+    /// `None` if the dead letter holds back no other one. A dead letter does not store a key from `ordering_key`.
+    fn ordering_key(&self, letter: &StoredDeadLetter) -> Option<OrderingKey> {
+        match self.pipeline.sink.ordering() {
+            Some(OrderingConfig::Unordered) => None,
+            Some(OrderingConfig::Source) => Some(OrderingKey::Source),
+            _ => letter.key.clone().map(OrderingKey::Key),
+        }
+    }
+
+    fn stop_key_of(&mut self, id: DeadLetterId, letter: &StoredDeadLetter) {
+        self.stopped_keys.extend(self.ordering_key(letter).map(|key| (key, id)));
+    }
 }
 
 /// A dead letter whose record is ready to be sent.
@@ -283,18 +296,15 @@ impl<'a, 'p> DeadLetterReplayer<'a, 'p> {
         let newer_if = if uses_given_up_events_store(pipeline) {
             NewerIf::OtherEvent
         } else {
-            NewerIf::LaterTimestamp
+            NewerIf::NotEarlier
         };
         let sinks = pipeline.single_sink_pipelines().map(|mut pipeline| {
             if arguments.dry_run {
                 pipeline.set_schema_registration(SchemaRegistration::Simulated);
             }
-            let (topics, new_topics) = ReplayedTopics::channel();
-            let checking = Box::pin(warn_if_newer_records_may_be_erased(pipeline.clone(), new_topics));
             SinkForReplay {
-                topics,
-                guard: NewerRecordGuard::for_kafka_sink(&pipeline, newer_if).filter(|_| !arguments.overwrite),
-                compaction_check: AbortOnDropHandle::new(tokio::spawn(checking)),
+                guard: NewerRecordGuard::new(&pipeline, newer_if).filter(|_| !arguments.overwrite),
+                stopped_keys: HashMap::new(),
                 encoder: ReplayEncoder::new(&pipeline, arguments.timeout),
                 sender: ReplaySender::new(&pipeline, arguments.timeout),
                 pipeline,
@@ -342,6 +352,17 @@ impl<'a, 'p> DeadLetterReplayer<'a, 'p> {
             ));
             return self.leave_out_dead_letter(id, why);
         };
+        if let Some(key) = self.sinks[sink].ordering_key(letter) {
+            if self.group.iter().any(|earlier| earlier.letter.key == letter.key) {
+                self.send_group().await?;
+            }
+            if let Some(failed) = self.sinks[sink].stopped_keys.get(&key) {
+                let why = diagnosis!("it waits for dead letter {failed} of the same key")
+                    .with_remedy("replay that one first, or pass this one's ID to let it overtake");
+                self.send_group().await?;
+                return self.leave_out_dead_letter(id, why);
+            }
+        }
         let options = RebuildOptions {
             to: arguments.to.as_deref(),
             as_is: arguments.as_is,
@@ -356,18 +377,18 @@ impl<'a, 'p> DeadLetterReplayer<'a, 'p> {
             unsendable => unsendable,
         };
         if let Ok(RebuildOutcome::Record(record)) = &remade {
-            let SinkForReplay { topics, guard, .. } = &mut self.sinks[sink];
-            if guard.as_ref().is_some_and(|guard| guard.must_hold_back(record)) {
+            let guard = self.sinks[sink].guard.as_ref();
+            if guard.is_some_and(|guard| guard.may_erase_newer_record(record)) {
                 self.send_group().await?;
                 return self.count_and_print_failure(id, &may_erase_newer_record());
             }
-            topics.add(&record.topic);
         } else {
             self.send_group().await?;
         }
         match remade.map_err(|why| DlqError::Schema { id, why })? {
             RebuildOutcome::LeftOut(why) => self.leave_out_dead_letter(id, why),
             RebuildOutcome::Invalid(why) => {
+                self.sinks[sink].stop_key_of(id, letter);
                 let was_masked = letter
                     .unprocessed_event()
                     .is_some_and(|stored| was_refused_after_masking(&stored));
@@ -473,7 +494,7 @@ impl<'a, 'p> DeadLetterReplayer<'a, 'p> {
         } = prepared;
         let sender = &mut self.sinks[sink].sender;
         let time_limit = sender.delivery_timeout();
-        let repeats = sender.dropped_duplicate_count();
+        let (repeats, unread) = sender.dropped_counts();
         let delivery = match delivery {
             Some(in_group) => in_group,
             None => sender
@@ -482,11 +503,14 @@ impl<'a, 'p> DeadLetterReplayer<'a, 'p> {
                 .map_err(|source| DlqError::Sink { id, source })?,
         };
         let why = match delivery {
-            ReplayDelivery::Acked if sender.dropped_duplicate_count() > repeats => Some(
+            ReplayDelivery::Acked if sender.dropped_counts().0 > repeats => Some(
                 "the target dropped it as a duplicate, because it has seen its id: if that was another event, replay \
                  it after the target's deduplication window"
                     .into(),
             ),
+            ReplayDelivery::Acked if sender.dropped_counts().1 > unread => {
+                Some("the target dropped it for lack of a reader".into())
+            }
             ReplayDelivery::Acked => None,
             ReplayDelivery::Refused(error) => Some(error.text),
             ReplayDelivery::NoAnswer => return Err(DlqError::NoAnswer { id, time_limit }),
@@ -507,6 +531,7 @@ impl<'a, 'p> DeadLetterReplayer<'a, 'p> {
         }
         if let Some(why) = why {
             marked?;
+            self.sinks[sink].stop_key_of(id, letter);
             return self.count_and_print_failure(id, &why);
         }
         let entry = || AuditEntry {
@@ -572,8 +597,6 @@ impl<'a, 'p> DeadLetterReplayer<'a, 'p> {
     async fn close(&mut self) {
         for sink in self.sinks.drain(..) {
             sink.sender.close().await;
-            drop(sink.topics);
-            let _ = tokio::time::timeout(COMPACTION_CHECK_TIMEOUT, sink.compaction_check).await;
         }
         if let Some(dispatches) = self.dispatches.take() {
             let lost = dispatches.close().await;

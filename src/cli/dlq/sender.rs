@@ -59,9 +59,10 @@ impl ReplaySender {
         self.time_limit
     }
 
-    /// The number of records so far that the target acknowledged, but dropped as repeats.
-    pub(super) fn dropped_duplicate_count(&self) -> u64 {
-        self.status.snapshot().totals.dropped_repeats
+    /// The numbers of records so far that the target acknowledged, but dropped as duplicates and for lack of a reader.
+    pub(super) fn dropped_counts(&self) -> (u64, u64) {
+        let totals = self.status.snapshot().totals;
+        (totals.dropped_repeats, totals.dropped_unread)
     }
 
     /// Sends a record alone. If it is not acknowledged, the sink is closed so that the record is not sent later.

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tailpost_config::{DeadLetterStorage, LoadedPipeline};
+use tailpost_config::{CommitPolicy, DeadLetterStorage, LoadedPipeline};
 use tailpost_core::report::Failure;
 use tailpost_core::status::{PipelineStatus, PlannedGiveUp, State};
 use tailpost_observe::give_up::{GiveUp, GivenUp};
@@ -36,6 +36,11 @@ pub(super) enum StoppedGiveUpError {
     #[error("with `exactly_once`, the event cannot go into a file")]
     #[remedy("set `spec.dead_letter`")]
     NoTransactionalStore,
+    #[error(
+        "sink `{0}` has `required: false`, so the checkpoint could pass the event before its dead letter is stored"
+    )]
+    #[remedy("start the pipeline, which does not wait for that sink")]
+    OptionalSink(String),
     #[error("the pipeline did not come to an event at `{0}`")]
     #[remedy(
         "fix any fault above, and give the position from the latest halt. `tailpost dlq list` shows the events that \
@@ -59,6 +64,14 @@ pub(super) async fn run_pipeline_to_give_up_event(
     state_dir: &Path,
     GiveUp { event, sink }: GiveUp,
 ) -> Result<Vec<GivenUp>, StoppedGiveUpError> {
+    let is_optional = |id: &String| {
+        let mut further = file.pipeline.further_sinks.iter();
+        file.pipeline.commit_policy == CommitPolicy::Required
+            && further.any(|further| further.sink.id() == id && !further.required)
+    };
+    if let Some(id) = sink.clone().filter(is_optional) {
+        return Err(StoppedGiveUpError::OptionalSink(id));
+    }
     let pipeline = match file.pipeline.dead_letter {
         Some(_) => file.pipeline,
         // The sink could commit the position before a file has the event.

@@ -11,7 +11,7 @@ use clap::Args;
 use evidence::ReplayEvidence;
 use tailpost_cleanup::{CleanupContext, KeptRowSet, ReplayedRowsError};
 use tailpost_config::syntax::url::{PORT_AS_HOST, host_is_port_number};
-use tailpost_config::{LoadedPipeline, Pipeline, SinkConfig};
+use tailpost_config::{LoadedPipeline, Pipeline, ProcessorConfig, SinkConfig};
 use tailpost_core::position::Position;
 use tailpost_core::report::plural::{agree, count_of};
 use tailpost_core::report::{Diagnosis, Failure, diagnosis};
@@ -70,7 +70,7 @@ pub(super) struct ReplayArguments {
     /// With --kept: let the cleanup also delete the rows that a filter drops. Their events are never sent.
     #[arg(long, requires = "kept", hide_short_help = true)]
     accept_filtered: bool,
-    /// With --id, --ids or --kept: send an event even if it erases a newer record of its key in a compacted topic.
+    /// Send an event even if it erases a newer record of its key in a compacted topic.
     #[arg(long, hide_short_help = true)]
     overwrite: bool,
     /// Only count the events.
@@ -164,8 +164,7 @@ impl ReplayArguments {
                 .await
                 .map_err(Box::new)?
         };
-        // A range of time also sends the later events of a key, and single events do not.
-        let is_guarded = (ids.is_some() || self.kept) && !self.overwrite;
+        let newer_if = self.choose_newer_if(&pipeline, ids.is_some());
         let mut gaps = RangeCoverageGaps::new(WORDS, times, ids);
         let past = PublishHistory::from_checkpoint(&published, selection.before_start || self.kept);
         let mut kept = self.read_kept_rows(whole).await?;
@@ -189,7 +188,7 @@ impl ReplayArguments {
             notes: evidence.as_ref().map(|evidence| Arc::clone(&evidence.notes)),
             refused: Arc::new(refused),
             to: self.to.clone(),
-            guard: NewerRecordGuard::for_kafka_sink(&pipeline, NewerIf::OtherEvent).filter(|_| is_guarded),
+            guard: NewerRecordGuard::new(&pipeline, newer_if).filter(|_| !self.overwrite),
             is_dry_run: self.dry_run,
         };
         let summary = ReplaySummary {
@@ -219,6 +218,19 @@ impl ReplayArguments {
             self.report_filtered_events(filtered);
         }
         Ok(code)
+    }
+
+    /// Timestamps let a replay send the newest events that a target has lost. But a column's times need not have the order of
+    /// the commits, which matters if the replay leaves later events out.
+    fn choose_newer_if(&self, pipeline: &Pipeline, has_ids: bool) -> NewerIf {
+        let mut outboxes = pipeline.processors.iter().filter_map(ProcessorConfig::as_outbox);
+        let has_own_times = outboxes.any(|outbox| outbox.columns.timestamp.is_some());
+        let leaves_out_events = !self.selection.conditions.is_empty() || self.selection.until.is_some();
+        if has_ids || self.kept || has_own_times && leaves_out_events {
+            NewerIf::OtherEvent
+        } else {
+            NewerIf::NotEarlier
+        }
     }
 
     /// `events` selects the rows of `kept`.
@@ -294,17 +306,13 @@ impl ReplayArguments {
         let mut bar = ProgressBar::new(if self.dry_run { "events counted" } else { "events sent" });
         let stop = CancellationToken::new();
         let signals = stop_on_signals(stop.clone()).map_err(ReplayError::Signals)?;
-        let guard = request.guard.clone();
         let mut save_evidence = || {
             evidence
                 .iter_mut()
                 .for_each(|evidence| evidence.save_acknowledged_rows());
         };
-        let totals = replay(pipeline, request, stop.clone(), |mut progress| {
+        let totals = replay(pipeline, request, stop.clone(), |progress| {
             save_evidence();
-            progress.sent = progress
-                .sent
-                .saturating_sub(guard.as_ref().map_or(0, |guard| guard.held_back_count()));
             show_progress(&mut bar, &progress);
         })
         .await;

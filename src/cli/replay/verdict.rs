@@ -41,7 +41,9 @@ impl ReplaySummary {
         let TimeRange { since, until } = self.gaps.times;
         let unpublished = self.gaps.tally.lock_findings().unpublished;
         let CoverageReport { failures, notes } = self.gaps.into_report();
-        let stored = totals.published.saturating_sub(totals.dropped_repeats + held_back);
+        let stored = totals
+            .published
+            .saturating_sub(totals.dropped_repeats + totals.dropped_unread + held_back);
         if as_json {
             let report = json!({
                 "dry_run": self.is_dry_run,
@@ -76,15 +78,15 @@ impl ReplaySummary {
 
     fn report_undelivered_events(&mut self, totals: &Totals) {
         if let count @ 1.. = self.refused.left_out.load(Ordering::Relaxed) {
-            complain!(
-                "note: {events} {are} left out, because {they_are}; `tailpost dlq replay` sends {them} \
+            self.gaps.add_failure(format!(
+                "{events} {are} left out, because {they_are}; `tailpost dlq replay` sends {them} \
                  to {their} stored target or to --to, or says why it cannot",
                 events = count_of(count, "events"),
                 are = agree(count, "is", "are"),
                 they_are = agree(count, "it is an open dead letter", "they are open dead letters"),
                 them = agree(count, "it", "them"),
                 their = agree(count, "its", "their")
-            );
+            ));
         }
         if let count @ 1.. = self.refused.wrongly_skipped_row_count() {
             self.gaps.add_failure(format!(
@@ -102,6 +104,12 @@ impl ReplaySummary {
                 events = count_of(dropped, "more events"),
                 repeats = agree(dropped, "a duplicate", "duplicates"),
                 their_ids = agree(dropped, "the id", "their ids")
+            ));
+        }
+        if let dropped @ 1.. = totals.dropped_unread {
+            self.gaps.add_failure(format!(
+                "the target dropped {} for lack of a reader",
+                count_of(dropped, "more events")
             ));
         }
         if let failed @ 1.. = totals.skipped.skipped_by_policy_count() {

@@ -1,6 +1,7 @@
 //! `tailpost run`: runs several independent pipelines in one process.
 
 mod abandoned_slots;
+mod once;
 mod pipelines;
 mod reload_watcher;
 mod restarts;
@@ -61,7 +62,7 @@ pub(super) struct RunArguments {
     /// limit.
     #[arg(long, value_name = "COUNT/TIME", hide_short_help = true)]
     ready_max_dead_letters: Option<MaxDeadLetters>,
-    /// Read the database's log up to the end that it had at startup, then exit.
+    /// Read the database's log up to the end that it had at startup, then exit. The exit code is 0 only if every event was delivered.
     #[arg(long, conflicts_with = "group")]
     once: bool,
     /// Start, restart and stop pipelines when their files change. Without this option, only SIGHUP and `tailpost reload`

@@ -23,6 +23,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::abandoned_slots::{SourcesByPipeline, watch_for_abandoned_slots};
+use super::once::describe_undelivered_events;
 use super::reload_watcher::ReloadedFiles;
 use super::restarts::RestartPlan;
 use crate::cli::shared::group_options;
@@ -263,6 +264,18 @@ impl RunningPipelines {
             }
         };
         (pipeline.task, pipeline.has_failed) = (None, failure.is_some());
+        if self.options.once
+            && !pipeline.has_failed
+            && let Some(reason) = describe_undelivered_events(&pipeline.status, pipeline.stop.is_cancelled())
+        {
+            log_failure!(
+                error,
+                error = reason,
+                name = pipeline.status.name,
+                "not every event was delivered"
+            );
+            pipeline.has_failed = true;
+        }
         if self.stays && !pipeline.stop.is_cancelled() && failure.is_some_and(|error| error.allows_automatic_restart())
         {
             pipeline.restart.schedule_restart(&pipeline.status);

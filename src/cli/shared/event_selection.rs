@@ -36,7 +36,7 @@ pub(in crate::cli) struct EventSelection {
     pub(in crate::cli) since: Option<SystemTime>,
     /// Take the events before this time. The default is now.
     #[arg(long, value_name = "TIME", value_parser = parse_time_argument, requires = "since")]
-    until: Option<SystemTime>,
+    pub(crate) until: Option<SystemTime>,
     /// Take only the events whose field has this value, such as aggregate_id=42. Can be given more than once.
     #[arg(long = "where", value_name = "FIELD=VALUE", value_parser = parse_field_condition)]
     pub(in crate::cli) conditions: Vec<(String, String)>,

@@ -6,7 +6,7 @@ use crate::support::cli::tailpost;
 use crate::support::faults::remedy;
 use crate::support::relay::Relay;
 use crate::support::target::{Answer, Target};
-use crate::support::{Bed, DEAD_LETTERS, DEADLINE, Db, EditText, over_each};
+use crate::support::{Bed, DEAD_LETTERS, Db, EditText, over_each};
 
 /// Writes one row, and checks that the cleanup deletes it and keeps this many others.
 fn assert_keeps(bed: &Bed, relay: &Relay, rows: u64) {
@@ -208,8 +208,7 @@ fn another_event_with_the_same_position_and_id_gets_its_own_dead_letter() {
                 1 => bed.app().run(&row),
                 _ => bed.run_outside_the_log("events", &format!("DELETE FROM events; {row}")),
             }
-            relay.start_with(&["--once", flag]);
-            assert_eq!(relay.wait_exit(DEADLINE), 0);
+            relay.run_once_with(&[flag]);
             let letters = relay.command(&["dlq", "list"], &["--json"]).stdout;
             assert_eq!(
                 serde_json::from_str::<Vec<serde_json::Value>>(&letters).unwrap().len(),

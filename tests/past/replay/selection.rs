@@ -22,12 +22,13 @@ fn a_replay_omits_dead_letters_and_by_default_events_before_the_first_start(db: 
         "{insert} ('1', 'a', '1', 1), ('2', 'a', '2', 1), ('3', 'a', '3', 2)"
     ));
     relay.wait_settled(3);
-    let said = replay(&relay, &["--since", "1h"]).stderr;
-    assert!(
-        said.contains("an open dead letter") && said.contains("--before-start"),
-        "{said}"
+    let said = incomplete(&relay, &["--since", "1h"], "an open dead letter").stderr;
+    assert!(said.contains("--before-start"), "{said}");
+    incomplete(
+        &relay,
+        &["--since", "1h", "--before-start", "--from", "rows"],
+        "an open dead letter",
     );
-    replay(&relay, &["--since", "1h", "--before-start", "--from", "rows"]);
     assert_eq!(bed.values(7).concat(), ["13", "13", "013"].concat());
 }
 

@@ -3,7 +3,7 @@
 use rdkafka::message::{Header, OwnedHeaders};
 use rdkafka::producer::{BaseRecord, DefaultProducerContext, Producer, ThreadedProducer};
 
-use super::{KEPT_LOG, RANGE, accept_gap, emit, listed, replay_warns_of_erasing, started_pipeline, verify};
+use super::{KEPT_LOG, RANGE, accept_gap, emit, listed, started_pipeline, verify};
 use crate::support::beds::kept_rows::{self, exactly_once};
 use crate::support::kafka::acl;
 use crate::support::server::OwnServer;
@@ -185,21 +185,30 @@ fn a_backdated_record_of_another_producer_does_not_make_verify_call_an_expired_e
 }
 
 #[test]
-#[ignore = "make test-all"]
-fn a_replay_and_its_dry_run_warn_only_of_a_compacted_topic() {
-    for policy in ["compact", "delete"] {
-        let (bed, mut relay) = started_pipeline(&[("cleanup.policy", policy)], str::to_owned);
-        relay.start_ready();
-        emit(&bed, &["a1"]);
-        bed.wait_done_to_the_end(&relay);
-        for options in [&["--dry-run"][..], &[]] {
-            assert_eq!(replay_warns_of_erasing(&relay, options), policy == "compact");
-        }
-        assert!(!replay_warns_of_erasing(
-            &relay,
-            &["--dry-run", "--to", &bed.fill("<name>.new")]
-        ));
+fn a_replay_to_a_compacted_topic_sends_a_key_only_if_it_ends_with_its_newest_event() {
+    let (bed, mut relay) = started_pipeline(&[("cleanup.policy", "compact")], str::to_owned);
+    bed.kafka
+        .create_topic(&bed.topic("new"), 1, &[("cleanup.policy", "compact")]);
+    relay.start_ready();
+    let events = [("a1", "old"), ("b1", "old"), ("a2", "new")];
+    let events = events.map(|(id, kind)| Event::of(format!("\"{id}\"")).id(id).key(&id[..1]).event_type(kind));
+    bed.app().emit_all(&events).unwrap();
+    bed.wait_done_to_the_end(&relay);
+    for (options, code, summary) in [
+        (&["--where", "event_type=old", "--dry-run"][..], 1, "would replay 1 "),
+        (&["--where", "event_type=old"], 1, "replayed 1 "),
+        (
+            &["--where", "event_type=old", "--to", &bed.topic("new")],
+            0,
+            "replayed 2 ",
+        ),
+        (&["--dry-run"], 0, "would replay 3 "),
+        (&[], 0, "replayed 3 "),
+    ] {
+        let ended = relay.command(&["replay"], &[&RANGE, options].concat());
+        assert!(ended.code == code && ended.stdout.starts_with(summary), "{ended:?}");
     }
+    assert_eq!(bed.values(7)[3..], ["\"b1\"", "\"b1\"", "\"a1\"", "\"a2\""]);
 }
 
 #[test]
@@ -241,29 +250,6 @@ fn a_topic_whose_oldest_record_is_much_newer_than_the_event_gives_cannot_know() 
     );
     producer.commit_transaction(DEADLINE).unwrap();
     verify(&relay, &[], 3, &[("cannot_know", 1)]);
-}
-
-#[test]
-#[ignore = "make test-all"]
-fn a_dead_letter_replay_and_its_dry_run_warn_only_of_a_compacted_topic() {
-    for policy in ["compact", "delete"] {
-        let settings = [("cleanup.policy", policy), ("max.message.bytes", "1000")];
-        let (bed, mut relay) = started_pipeline(&settings, |file| format!("{file}{DEAD_LETTERS}"));
-        bed.app().emit(&Event::of("1".repeat(2000)).key("a"));
-        relay.run_once();
-        for options in [
-            &["--all", "--dry-run"][..],
-            &["--all"],
-            &["--all", "--to", &bed.events()],
-        ] {
-            let ended = relay.command(&["dlq", "replay"], options);
-            assert_eq!(
-                ended.stderr.contains("can erase a newer record"),
-                policy == "compact",
-                "{ended:?}"
-            );
-        }
-    }
 }
 
 #[test]
@@ -373,14 +359,13 @@ fn a_dead_letter_stays_open_if_its_replay_would_erase_a_newer_record() {
         file.edit("brokers:", small) + DEAD_LETTERS
     });
     emit(&bed, &["b0"]);
-    bed.app()
-        .emit_all(&["a", "b"].map(|key| Event::of("1".repeat(5000)).key(key)))
-        .unwrap();
-    emit(&bed, &["a2"]);
+    // The newer event has the same commit, and so the same timestamp.
+    let [a1, b1] = ["a", "b"].map(|key| Event::of("1".repeat(5000)).key(key));
+    bed.app().emit_all(&[a1, b1, Event::of("2").key("a")]).unwrap();
     relay.run_once();
     relay.rewrite(&bed.fill(&format!("{ANY_OUTBOX}{DEAD_LETTERS}")));
     for (options, code, summary) in [
-        (&["--dry-run"][..], 0, "1 would be sent, 1 would fail"),
+        (&["--dry-run"][..], 1, "1 would be sent, 1 would fail"),
         (&[], 1, "1 published, 1 failed"),
         (&["--overwrite"], 0, "1 published, 0 failed"),
     ] {

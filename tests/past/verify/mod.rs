@@ -52,12 +52,6 @@ fn run_named_replay(report: &Value) {
     run_command(&format!("`{}`", report["replay"].as_str().unwrap()), "tailpost");
 }
 
-fn replay_warns_of_erasing(relay: &Relay, options: &[&str]) -> bool {
-    let ended = relay.command(&["replay"], &[&RANGE, options].concat());
-    assert_eq!(ended.code, 0, "{ended:?}");
-    ended.stderr.contains("can erase a newer record")
-}
-
 /// Writes an event for each id. The first letter of the id is its key.
 fn emit(bed: &Bed, ids: &[&str]) {
     let events = ids

@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use super::{KEPT_LOG, accept_gap, emit, listed, replay_warns_of_erasing, verify};
+use super::{KEPT_LOG, RANGE, accept_gap, emit, listed, verify};
 use crate::support::queues::nats::Nats;
 use crate::support::queues::redis::Redis;
 use crate::support::queues::{Queue, relay};
@@ -80,7 +80,30 @@ fn verify_follows_a_subject_transform_and_suggests_no_replay_with_a_per_subject_
     emit(&bed, &["a2"]);
     relay.run_once();
     assert!(verify(&relay, &[], 1, &[("found", 1), ("missing", 1)])["replay"].is_null());
-    assert!(replay_warns_of_erasing(&relay, &["--id", "a1"]));
+    let ended = relay.command(&["replay", "--id", "a1"], &RANGE);
+    assert!(ended.code == 1 && ended.stderr.contains("held back"), "{ended:?}");
+}
+
+#[test]
+fn no_replay_erases_the_newest_message_of_a_subject_that_keeps_only_one() {
+    let (nats, bed) = (Nats::start(""), Bed::new(Db::Postgres));
+    nats.create_with("orders", json!({"subjects": ["orders"], "max_msgs_per_subject": 1}));
+    let mut relay = relay(&bed, &nats, "orders", "", KEPT_LOG);
+    relay.run_once();
+    // The stream does not know the first id, and would drop the second one as a duplicate.
+    emit(&bed, &["a1"]);
+    accept_gap(&bed, &relay);
+    emit(&bed, &["b2"]);
+    relay.run_once();
+    for (options, code) in [
+        (&["--where", "aggregate_id=a"][..], 1),
+        (&["--id", "a1", "--id", "b2"], 0),
+    ] {
+        let ended = relay.command(&["replay"], &[&RANGE, options].concat());
+        assert_eq!(ended.code, code, "{ended:?}");
+        assert_eq!(nats.read("orders")[0].header("df-event-id"), Some("b2"));
+    }
+    assert_eq!(nats.ask("STREAM.INFO.orders", &json!({}))["state"]["last_seq"], 3);
 }
 
 #[test]

@@ -45,7 +45,7 @@ fn messages_have_the_group_of_their_key_and_any_payload(aws: &Aws) {
     assert_eq!(values(&records), ["1", "2", "3"], "the repeat is dropped");
     let groups: Vec<&str> = records.iter().map(|record| record.header("@group").unwrap()).collect();
     assert_eq!((groups[0], groups[1], groups[2].len()), ("a", "b", 64));
-    assert_eq!(records[1].header("@id"), Some("2"));
+    assert!(records[1].header("@id").unwrap().ends_with(":2"));
     let binary = &aws.read(&standard)[0];
     assert_eq!(
         (binary.value_text(), binary.header("tailpost-encoding")),

@@ -2,6 +2,8 @@
 
 use std::fs;
 
+use tailpost_core::record::event_id::without_id_tags;
+
 use crate::support::beds::kept_rows;
 use crate::support::cli::tailpost;
 use crate::support::kafka::Record;
@@ -9,7 +11,7 @@ use crate::support::queues::aws::Aws;
 use crate::support::queues::nats::Nats;
 use crate::support::queues::{QUICK, Queue, pipeline};
 use crate::support::relay::Relay;
-use crate::support::{Bed, DEAD_LETTERS, Db, EditText, over_each};
+use crate::support::{ANY_OUTBOX, Bed, DEAD_LETTERS, DEADLINE, Db, EditText, Event, eventually, over_each};
 
 const UUID: &str = "3e11fa47-71ca-11e1-9e33-c80aa9429562";
 
@@ -42,11 +44,15 @@ fn relay(bed: &Bed, pipeline: &str) -> Relay {
     relay.env("AWS_SECRET_ACCESS_KEY", "test-secret")
 }
 
-/// Each message's id for the target and its event id, sorted.
+/// Each message's id for the target, without its tag, and its event id, sorted.
 fn ids(records: &[Record]) -> Vec<String> {
     let ids = records.iter().map(|record| {
         let compared = record.header("Nats-Msg-Id").or(record.header("@id")).expect("an id");
-        format!("{compared} {}", record.header("df-event-id").unwrap_or("-"))
+        format!(
+            "{} {}",
+            without_id_tags(compared),
+            record.header("df-event-id").unwrap_or("-")
+        )
     });
     let mut ids: Vec<String> = ids.collect();
     ids.sort();
@@ -161,7 +167,7 @@ fn events_dropped_as_duplicates_are_counted_and_warn_only_if_never_sent_before()
 
     // With the earlier checkpoint, the event is sent again as after a crash.
     let checkpoint = fs::read(first.checkpoint_file()).unwrap();
-    write(&bed, "t_a", "1");
+    write(&bed, "t_a", "e1");
     first.run_once();
     fs::write(first.checkpoint_file(), checkpoint).unwrap();
     first.start_ready();
@@ -177,8 +183,8 @@ fn events_dropped_as_duplicates_are_counted_and_warn_only_if_never_sent_before()
 
     // Another pipeline has an event with the same id.
     second.start_ready();
-    write(&other, "t_a", "1");
-    assert!(second.wait_log(WARNING).contains("event_id=\"1\""));
+    write(&other, "t_a", "e1");
+    assert!(second.wait_log(WARNING).contains("event_id=\"e1\""));
     second.wait_published(1);
     let status = tailpost(["status", "--http", &second.http()]).stdout;
     assert!(status.contains(" 1, because the target had seen their ids"), "{status}");
@@ -190,7 +196,7 @@ fn events_dropped_as_duplicates_are_counted_and_warn_only_if_never_sent_before()
         second.command(&["replay"], &["--since", "1h", "--from", "rows"]).code,
         0
     );
-    assert_eq!(ids(&nats.read(&topic)), ["1 1", "other:1 1"]);
+    assert_eq!(ids(&nats.read(&topic)), ["e1 e1", "other:e1 e1"]);
 }
 
 #[test]
@@ -202,11 +208,11 @@ fn an_id_reused_after_a_clean_stop_or_an_accepted_gap_warns_of_a_dropped_event()
         &selecting(&nats, &nats.create("orders"), "tables: [public.t_a]", ""),
     );
     relay.run_once();
-    write(&bed, "t_a", "1");
+    write(&bed, "t_a", "e1");
     relay.run_once();
     for flags in [&[][..], &["--from-slot"]] {
         bed.app().run("TRUNCATE t_a");
-        write(&bed, "t_a", "1");
+        write(&bed, "t_a", "e1");
         relay.start_with(flags);
         relay.wait_log("dropped an event as a duplicate at its first sending");
         relay.end_anyhow(flags.is_empty());
@@ -216,29 +222,72 @@ fn an_id_reused_after_a_clean_stop_or_an_accepted_gap_warns_of_a_dropped_event()
     // A new machine with only the checkpoint cannot know how the last run ended.
     fs::remove_file(relay.checkpoint_file().with_extension("drained")).unwrap();
     bed.app().run("TRUNCATE t_a");
-    write(&bed, "t_a", "1");
+    write(&bed, "t_a", "e1");
     relay.run_once();
     assert!(relay.wait_log("drops events whose ids it has seen").contains("WARN"));
 }
 
+fn numbers_of_two_databases_and_of_a_restarted_counter_all_arrive(db: Db, queue: &dyn Queue) {
+    let beds = [bed(db), bed(db)];
+    let topic = queue.create(&beds[0].name);
+    let pipeline = selecting(queue, &topic, "tables: [<schema>.t_a]", "");
+    for bed in &beds {
+        let mut relay = relay(bed, &kept_rows::with_start(bed, &pipeline, "{backfill: true}"));
+        // The first row comes from the table, and the others from the log.
+        for _ in 0..3 {
+            bed.app().run("DELETE FROM t_a");
+            write(bed, "t_a", "1");
+            relay.run_once();
+        }
+    }
+    assert_eq!(ids(&queue.read(&topic)), ["1 1"; 6]);
+}
+
+over_each!(jetstream_stores_every_event_of_a_counter_that_repeats: postgres, #[ignore] mysql, #[ignore] mariadb);
+fn jetstream_stores_every_event_of_a_counter_that_repeats(db: Db) {
+    numbers_of_two_databases_and_of_a_restarted_counter_all_arrive(db, &Nats::start(""));
+}
+
 #[test]
 #[ignore = "make test-all"]
-fn a_row_with_a_reused_id_dropped_as_a_duplicate_after_a_kill_is_not_cleaned_up() {
-    let (bed, nats) = (bed(Db::Postgres), Nats::start(""));
-    let mut relay = relay(
-        &bed,
-        &selecting(
-            &nats,
-            &nats.create("orders"),
-            "tables: [public.t_a]",
-            "  cleanup: {after: 0s}\n",
-        ),
-    );
-    relay.start_ready();
+fn fifo_queues_and_topics_store_every_event_of_a_counter_that_repeats() {
+    for service in ["sqs", "sns"] {
+        numbers_of_two_databases_and_of_a_restarted_counter_all_arrive(Db::Postgres, &Aws::start(service));
+    }
+}
+
+over_each!(a_redelivered_number_is_deduplicated_and_verified_without_an_alert: mysql, #[ignore] mariadb);
+fn a_redelivered_number_is_deduplicated_and_verified_without_an_alert(db: Db) {
+    let (bed, nats) = (bed(db), Nats::start(""));
+    let topic = nats.create("orders");
+    let mut relay = relay(&bed, &selecting(&nats, &topic, "tables: [<schema>.t_a]", ""));
+    relay.run_once();
+    let checkpoint = fs::read(relay.checkpoint_file()).unwrap();
     write(&bed, "t_a", "1");
-    kept_rows::wait_rows(&bed, "t_a", 0);
-    relay.sigkill();
-    bed.app().run("INSERT INTO t_a VALUES ('1', 'another event')");
+    relay.run_once();
+    fs::write(relay.checkpoint_file(), checkpoint).unwrap();
+    relay.run_once();
+    assert_eq!(ids(&nats.read(&topic)), ["1 1"]);
+    for from in ["log", "rows"] {
+        let verified = relay.command(&["verify"], &["--since", "1h", "--from", from, "--json"]);
+        assert!(verified.stdout.contains(r#""found": 1"#), "{verified:?}");
+    }
+}
+
+#[test]
+fn only_different_events_with_one_id_raise_an_alert_which_lasts_until_a_reload() {
+    let bed = Bed::new(Db::Postgres);
+    let mut relay = bed.relay(ANY_OUTBOX);
+    let alerts = |relay: &Relay| relay.metric("tailpost_dropping_events", &[]);
     relay.start_ready();
-    kept_rows::wait_kept(&relay, 1);
+    for (count, payload) in (1..).zip(["1", "1", "1"]) {
+        bed.app().emit(&Event::of(payload).id("e1"));
+        relay.wait_published(count);
+    }
+    assert_eq!(alerts(&relay), 0.0);
+    bed.app().emit(&Event::of("2").id("e1"));
+    assert!(relay.wait_alert("dropped").contains("columns.event_id"));
+    relay.wait_published(4);
+    assert_eq!(tailpost(["reload", "--http", &relay.http()]).code, 0);
+    eventually(DEADLINE, "the alert ends", || alerts(&relay) == 0.0);
 }

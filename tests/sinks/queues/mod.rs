@@ -15,6 +15,7 @@ mod pubsub;
 mod pubsub_emulator;
 mod pubsub_tokens;
 mod rabbitmq;
+mod readers;
 mod redis;
 mod redis_exactly_once;
 mod redis_faults;

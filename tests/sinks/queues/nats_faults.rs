@@ -272,3 +272,18 @@ fn dead_lettering_waits_while_the_store_is_full_and_resumes_after_a_purge() {
     bed.app().emit(&event("orders", "small", "1"));
     relay.wait_ready();
 }
+
+#[test]
+fn events_for_a_deleted_stream_that_has_taken_events_wait_instead_of_becoming_dead_letters() {
+    let (bed, nats) = (Bed::new(Db::Postgres), Nats::start(""));
+    let retry = ", retry: {max_attempts: 1, base_delay: 50ms, max_delay: 500ms}";
+    let mut relay = relay(&bed, &nats, &nats.create("orders"), retry, DEAD_LETTERS);
+    relay.start_ready();
+    bed.app().emit(&event("orders", "k", "1"));
+    relay.wait_published(1);
+    nats.ask("STREAM.DELETE.orders", &json!({}));
+    bed.app().emit(&event("orders", "k", "2"));
+    relay.wait_log("as in an outage");
+    nats.create("orders");
+    relay.wait_published(2);
+}

@@ -187,7 +187,7 @@ fn the_events_for_a_new_topic_wait_for_its_subscription_although_it_has_a_retent
     let file = std::fs::read_to_string(relay.pipeline_file()).unwrap();
     relay.rewrite(&file.edit(ONE_ATTEMPT, QUICK));
     mock.state().topic = MockTopic::Unsubscribed;
-    relay.checked(0, &["has no subscription", "seek back"]);
+    relay.checked(0, &["has no subscription", "subscribe first"]);
     mock.state().topic = MockTopic::Subscribed;
     relay.start_ready();
     bed.app().emit(&event("orders", "k", "1"));
@@ -203,16 +203,17 @@ fn the_events_for_a_new_topic_wait_for_its_subscription_although_it_has_a_retent
 }
 
 #[test]
-fn a_failed_look_at_the_subscriptions_is_repeated_with_the_next_event() {
+fn a_failed_look_at_the_subscriptions_stops_nothing_and_is_repeated() {
     let (bed, mock) = (Bed::new(Db::Postgres), PubsubMock::start());
     mock.state().topic = MockTopic::Unsubscribed;
     let mut relay = mock.relay(&bed, "");
     relay.start_ready();
     relay.wait_log("has no subscription");
     mock.state().look_error = Some((503, "UNAVAILABLE", "The service was unable to fulfill your request"));
-    for count in 1..=2 {
+    bed.app().emit(&event("routed", "k", "1"));
+    relay.wait_published(1);
+    eventually(DEADLINE, "the next look", || {
         bed.app().emit(&event("routed", "k", "1"));
-        relay.wait_published(count);
-    }
-    relay.wait_log("`routed` has no subscription");
+        relay.count_log("`routed` has no subscription") > 0
+    });
 }

@@ -399,10 +399,17 @@ impl Relay {
         self.wait_ready();
     }
 
-    /// Runs the relay to the end of the log, and checks the exit code.
+    /// Runs the relay to the end of the log, and checks the exit code. It is 1 if the run has stored dead letters.
     pub fn run_once(&mut self) {
-        self.start_with(&["--once"]);
-        assert_eq!(self.wait_exit(DEADLINE), 0, "{}", self.log());
+        self.run_once_with(&[]);
+    }
+
+    pub fn run_once_with(&mut self, arguments: &[&str]) {
+        const STORED: &str = "the run has stored";
+        self.start_with(&[&["--once"], arguments].concat());
+        let code = self.wait_exit(DEADLINE);
+        self.expect_error(STORED);
+        assert_eq!(code, i32::from(self.count_log(STORED) > 0), "{}", self.log());
     }
 
     /// Stops the relay with SIGTERM, and checks the exit code.

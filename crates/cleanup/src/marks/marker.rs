@@ -161,7 +161,7 @@ impl RowMarker {
         let describe = |count| {
             diagnosis!(
                 "the marks of {} were dropped: `marks.max_pending_bytes` was reached, their table was gone, or the \
-                 target took their records for duplicates",
+                 target dropped their records as duplicates or for lack of a reader",
                 count_of(count, "rows")
             )
             .with_remedy(format!(

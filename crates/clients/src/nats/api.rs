@@ -44,9 +44,35 @@ pub struct StreamSettings {
     pub subjects: Vec<String>,
     pub allow_atomic: bool,
     pub republish: Option<Value>,
+    pub subject_transform: Option<Value>,
     /// Whether the stream's server belongs to a cluster, even if the stream has one replica.
     #[serde(skip)]
     pub is_in_cluster: bool,
+    #[serde(skip)]
+    pub consumer_count: Option<u64>,
+}
+
+impl StreamSettings {
+    /// Whether the stream acknowledges and drops a message that no consumer wants.
+    pub fn needs_consumer(&self) -> bool {
+        self.retention == "interest" && self.republish.is_none()
+    }
+
+    pub fn drops_every_message(&self) -> bool {
+        self.needs_consumer() && self.consumer_count == Some(0)
+    }
+}
+
+pub fn subject_matches(pattern: &str, subject: &str) -> bool {
+    let mut words = subject.split('.');
+    for expected in pattern.split('.') {
+        match words.next() {
+            Some(_) if expected == ">" => return true,
+            Some(word) if expected == "*" || expected == word => {}
+            _ => return false,
+        }
+    }
+    words.next().is_none()
 }
 
 /// The messages that a stream has now.
@@ -99,6 +125,7 @@ impl NatsConnection {
             let is_in_cluster = answer["cluster"]["name"].is_string();
             Ok(settings.map(|settings| StreamSettings {
                 is_in_cluster,
+                consumer_count: answer["state"]["consumer_count"].as_u64(),
                 ..settings
             }))
         })
@@ -115,6 +142,26 @@ impl NatsConnection {
                 .await?;
             let created = answer["created"].as_str().unwrap_or_default().to_owned();
             Ok(state.map(|state| StreamState { created, ..state }))
+        })
+    }
+
+    /// The patterns of the subjects that the stream's consumers read; `None` if the answer does not list all consumers.
+    pub fn fetch_consumer_filters<'a>(
+        &'a self,
+        stream: &'a str,
+    ) -> BoxFuture<'a, Result<Option<Vec<String>>, DeliveryError>> {
+        Box::pin(async move {
+            let (consumers, answer): (Option<Vec<Value>>, _) = self
+                .call_jetstream_api(&format!("CONSUMER.LIST.{stream}"), json!({}), "consumers")
+                .await?;
+            let is_whole = |listed: &Vec<Value>| answer["total"] == listed.len() && answer["missing"].is_null();
+            let filters = |consumer: Value| {
+                let one = || vec![consumer["config"]["filter_subject"].as_str().unwrap_or(">").to_owned()];
+                Vec::deserialize(&consumer["config"]["filter_subjects"]).unwrap_or_else(|_| one())
+            };
+            Ok(consumers
+                .filter(is_whole)
+                .map(|listed| listed.into_iter().flat_map(filters).collect()))
         })
     }
 

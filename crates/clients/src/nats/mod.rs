@@ -11,7 +11,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-pub use api::{ApiError, StreamMessage, StreamSettings};
+pub use api::{ApiError, StreamMessage, StreamSettings, subject_matches};
 use async_nats::{Client, ConnectError, ConnectErrorKind, ConnectOptions, Event, ServerError, ServerInfo};
 use futures_util::StreamExt;
 use futures_util::future::BoxFuture;

@@ -60,9 +60,10 @@ pub(crate) use sink::StdoutSinkConfig;
 pub use sink::{
     AwsConfig, AwsService, BatchFormat, CreateTopics, EncodingConfig, EncodingInput, FileSinkConfig, HostPort,
     HttpBodyFormat, HttpMethod, HttpSinkConfig, HttpStatusSet, KafkaConfig, KafkaProducer, KeyHash, NatsConfig,
-    NatsLogin, OnFenced, OrderingConfig, PubsubConfig, QueueConfig, QueueSendConfig, QueueServers, QueueTarget,
-    RabbitmqConfig, RedisConfig, RedisDurability, RedisEntry, RedisSentinel, RedisTopology, RedisTrim, RetryConfig,
-    SchemaChoice, SchemaFormat, SchemaRegistration, SinkConfig, SinkEncoding, SinkPayloadSource, cluster_hash_tag,
+    NatsLogin, OnFenced, OnNoReader, OrderingConfig, PubsubConfig, QueueConfig, QueueSendConfig, QueueServers,
+    QueueTarget, RabbitmqConfig, RedisConfig, RedisDurability, RedisEntry, RedisSentinel, RedisTopology, RedisTrim,
+    RetryConfig, SchemaChoice, SchemaFormat, SchemaRegistration, SinkConfig, SinkEncoding, SinkPayloadSource,
+    cluster_hash_tag,
 };
 pub(crate) use sinks::AdditionalSink;
 pub use sinks::CommitPolicy;

@@ -111,7 +111,7 @@ pub struct RowTimes {
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum RowOutcome {
     Acknowledged,
-    /// The target dropped the record because of its id, which another event may have had.
+    /// The target dropped the record because of its id, which another event may have had, or for lack of a reader.
     Duplicate,
     Skipped,
     /// The dead letter is stored. Holds its error.

@@ -2,6 +2,7 @@
 
 pub mod encoded;
 pub mod envelope_version;
+pub mod event_id;
 pub mod outgoing;
 
 use std::sync::Arc;
@@ -44,7 +45,7 @@ pub struct Record {
 pub struct EventMetadata {
     /// The event's own id, or else an id derived from the event's position.
     pub event_id: String,
-    /// The table or prefix within which the id is unique; `None` if a target may compare the id by itself.
+    /// The table, prefix or [tag](event_id) within which the id is unique; `None` if a target may compare the id by itself.
     pub id_scope: Option<Arc<str>>,
     pub event_type: Option<String>,
     pub aggregate_type: Option<String>,
@@ -107,6 +108,10 @@ impl Header {
 }
 
 impl Record {
+    pub fn is_replay(&self) -> bool {
+        self.headers.iter().any(|header| &*header.name == REPLAYED_AT)
+    }
+
     /// The size of the record's key, value, header names and header values, in bytes.
     pub fn byte_len(&self) -> usize {
         let headers: usize = self.headers.iter().map(Header::byte_len).sum();

@@ -4,6 +4,7 @@
 //! received = published + skipped + dead-lettered + in flight.
 
 mod access;
+mod dropped_events;
 pub mod events;
 mod failed_streams;
 pub mod group_view;
@@ -34,6 +35,7 @@ use trace::dispatch::DispatchQueue;
 use trace::tracer::Tracer;
 
 pub use self::access::RequiredAccess;
+pub use self::dropped_events::DropCause;
 pub use self::snapshot::{SinkSnapshot, StatusSnapshot};
 pub use self::stall::SourceEvidence;
 pub use self::stored_counts::{DeadLetterCounts, KeptRows, MarkProgress, OutboxSize};
@@ -110,6 +112,7 @@ pub struct StatusFields {
     recent_events: Arc<events::RecentEvents>,
     busy_key: Option<BusyKey>,
     sink_warning: Option<Diagnosis>,
+    dropped: BTreeMap<DropCause, Diagnosis>,
     /// Why an optional sink or a quorum member is not running at the moment.
     sink_gone: Option<Diagnosis>,
     /// Whether that sink has ended for good.
@@ -280,6 +283,7 @@ impl PipelineStatus {
                 recent_events: Arc::default(),
                 busy_key: None,
                 sink_warning: None,
+                dropped: BTreeMap::new(),
                 sink_gone: None,
                 has_sink_failed: false,
                 target_loss: None,

@@ -106,6 +106,8 @@ pub struct SinkSnapshot {
     pub busy_key: Option<BusyKey>,
     pub retried_events: Vec<RetriedEvent>,
     pub warning: Option<Diagnosis>,
+    /// Why the target or its consumers have dropped events since the last reload.
+    pub dropped: Vec<Diagnosis>,
     /// Summary of the deliveries that the sink is retrying.
     pub retry: Option<SinkRetry>,
     /// Whether the sink has no problem other than retries.
@@ -178,6 +180,7 @@ impl PipelineStatus {
                     .map(|failed| (&**failed).into()),
             ),
             warning: inner.sink_warning.clone(),
+            dropped: inner.dropped.values().cloned().collect(),
             retry: retry.map(|(retry, _)| *retry),
             published: totals.published,
             dead_lettered: totals.dead_lettered.values().sum(),

@@ -156,6 +156,7 @@ impl PipelineStatus {
             let heir = same.or_else(|| self.sink_statuses().find(is_new)).unwrap_or(self);
             let (mut fields, earlier) = (heir.lock_fields(), earlier.lock_fields());
             fields.target_loss = fields.target_loss.take().or(earlier.target_loss.clone());
+            fields.dropped.extend(earlier.dropped.clone());
             fields.replicas_complete_at = fields.replicas_complete_at.or(earlier.replicas_complete_at);
             fields.uncopied_writes = fields.uncopied_writes.take().or(earlier.uncopied_writes.clone());
         }
@@ -232,7 +233,9 @@ impl PipelineStatus {
 
     pub fn clear_data_loss_reports(&self) {
         for status in self.sink_statuses() {
-            status.lock_fields().target_loss = None;
+            let mut fields = status.lock_fields();
+            fields.target_loss = None;
+            fields.dropped.clear();
         }
     }
 

@@ -19,6 +19,8 @@ pub struct Totals {
     pub dead_lettered: BTreeMap<&'static str, u64>,
     /// Published events that the target says it dropped, because it had seen their ids.
     pub dropped_repeats: u64,
+    /// Published events that the target dropped, because their topic has no reader.
+    pub dropped_unread: u64,
     /// Deliveries that were reported failed, before any retry or policy.
     pub failed: u64,
     /// Connections to the target that could not be made, or that broke.

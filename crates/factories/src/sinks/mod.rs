@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 pub use checks::{check_sink_setup, warn_of_risky_settings};
 use tailpost_config as config;
-use tailpost_config::{Pipeline, QueueTarget};
+use tailpost_config::{ErrorPolicy, Pipeline, QueueTarget};
 use tailpost_core::acks::{Acks, Seq};
 use tailpost_core::dead_letter::DeadLetter;
 use tailpost_core::record::outgoing::OutgoingRecord;
@@ -34,6 +34,7 @@ pub fn acks_in_any_order(sink: &config::SinkConfig) -> bool {
 /// The settings from which a pipeline's sink is created for each session.
 pub struct SinkFactory {
     target: TargetParts,
+    on_rejected: ErrorPolicy,
     /// The place of the dead letters, and the name of their pipeline.
     letters: Option<(DeadLetterLocation, String)>,
 }
@@ -41,7 +42,8 @@ pub struct SinkFactory {
 enum TargetParts {
     Kafka(Box<KafkaSinkParts>),
     Http(Box<config::HttpSinkConfig>),
-    Queue(Box<config::QueueConfig>, StreamsToTrim),
+    /// Also has the topics that the pipeline file names.
+    Queue(Box<config::QueueConfig>, Vec<Arc<str>>, StreamsToTrim),
     RedisExactlyOnce(Arc<RedisTransactionParts>),
     File(PathBuf),
     Stdout,
@@ -61,14 +63,21 @@ impl SinkFactory {
                     let parts = RedisTransactionParts::new(redis, &queue.sending, pipeline);
                     TargetParts::RedisExactlyOnce(Arc::new(parts))
                 }
-                _ => TargetParts::Queue(queue.clone(), StreamsToTrim::for_pipeline(pipeline)),
+                _ => {
+                    let topics = pipeline.literal_topics().into_iter().map(Arc::from).collect();
+                    TargetParts::Queue(queue.clone(), topics, StreamsToTrim::for_pipeline(pipeline))
+                }
             },
             config::SinkConfig::File(file) => TargetParts::File(file.path.clone()),
             config::SinkConfig::Stdout(_) => TargetParts::Stdout,
         };
         let letters =
             DeadLetterLocation::from_pipeline(pipeline, state_dir).map(|place| (place, pipeline.name.clone()));
-        Self { target, letters }
+        Self {
+            target,
+            on_rejected: pipeline.errors.rejected,
+            letters,
+        }
     }
 
     /// Settings for printing records to standard output instead of sending them. `closed` is cancelled when the reader
@@ -76,6 +85,7 @@ impl SinkFactory {
     pub fn for_tail_command(closed: CancellationToken) -> Self {
         Self {
             target: TargetParts::Shown(closed),
+            on_rejected: ErrorPolicy::Halt,
             letters: None,
         }
     }
@@ -93,7 +103,11 @@ impl SinkFactory {
             })),
             _ => Self::new(&pipeline, Path::new("")).target,
         };
-        Self { target, letters: None }
+        Self {
+            target,
+            on_rejected: pipeline.errors.rejected,
+            letters: None,
+        }
     }
 
     /// Creates a sink for `run --dev`. It stores no dead letter, and no target takes one of its events for another.
@@ -129,31 +143,37 @@ impl SinkFactory {
         status.set_sink_problem(None);
         let of_target = acks.clone();
         let shown = Arc::clone(status);
-        let target =
-            match &self.target {
-                TargetParts::Kafka(parts) => {
-                    AnyTarget::Kafka(Box::new(KafkaSink::new(parts.as_ref().clone(), of_target, shown)?))
-                }
-                TargetParts::Http(config) => AnyTarget::Engine(http::start(config, of_target, shown)?),
-                TargetParts::Queue(config, streams_to_trim) => {
-                    AnyTarget::Engine(queues::start(config, streams_to_trim, of_target, shown))
-                }
-                // This sink stores its dead letters itself, so that it can do so before each commit.
-                TargetParts::RedisExactlyOnce(parts) => AnyTarget::RedisExactlyOnce(Box::new(
-                    RedisExactlyOnceSink::new(Arc::clone(parts), store.take(), of_target),
-                )),
-                TargetParts::File(path) => {
-                    AnyTarget::Thread(WriterThreadHandle::start(FileLineWriter::open(path)?, of_target, shown))
-                }
-                TargetParts::Stdout => {
-                    AnyTarget::Thread(WriterThreadHandle::start(StdoutLineWriter::default(), of_target, shown))
-                }
-                TargetParts::Shown(closed) => AnyTarget::Thread(WriterThreadHandle::start(
-                    StdoutLineWriter::for_tail_command(closed.clone()),
-                    of_target,
-                    shown,
-                )),
-            };
+        let target = match &self.target {
+            TargetParts::Kafka(parts) => {
+                AnyTarget::Kafka(Box::new(KafkaSink::new(parts.as_ref().clone(), of_target, shown)?))
+            }
+            TargetParts::Http(config) => AnyTarget::Engine(http::start(config, self.on_rejected, of_target, shown)?),
+            TargetParts::Queue(config, topics, streams_to_trim) => AnyTarget::Engine(queues::start(
+                config,
+                self.on_rejected,
+                topics,
+                streams_to_trim,
+                of_target,
+                shown,
+            )),
+            // This sink stores its dead letters itself, so that it can do so before each commit.
+            TargetParts::RedisExactlyOnce(parts) => AnyTarget::RedisExactlyOnce(Box::new(RedisExactlyOnceSink::new(
+                Arc::clone(parts),
+                store.take(),
+                of_target,
+            ))),
+            TargetParts::File(path) => {
+                AnyTarget::Thread(WriterThreadHandle::start(FileLineWriter::open(path)?, of_target, shown))
+            }
+            TargetParts::Stdout => {
+                AnyTarget::Thread(WriterThreadHandle::start(StdoutLineWriter::default(), of_target, shown))
+            }
+            TargetParts::Shown(closed) => AnyTarget::Thread(WriterThreadHandle::start(
+                StdoutLineWriter::for_tail_command(closed.clone()),
+                of_target,
+                shown,
+            )),
+        };
         Ok(AnySink {
             target,
             dev_acks: None,

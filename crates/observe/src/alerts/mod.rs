@@ -77,6 +77,8 @@ pub enum AlertKind {
     NotCaptured,
     /// Events are skipped because the pipeline file selects less than the checkpoint did.
     LeftOut,
+    /// A target or its consumers drop events, for their ids or for lack of a reader.
+    Dropped,
     /// Delivered rows do not get their marks.
     UnmarkedRows,
     /// The cleanup keeps old rows, because nothing shows that they were delivered.
@@ -103,13 +105,14 @@ pub enum AlertKind {
 }
 
 impl AlertKind {
-    pub const ALL: [Self; 21] = [
+    pub const ALL: [Self; 22] = [
         Self::Unreachable,
         Self::Failed,
         Self::Down,
         Self::Denied,
         Self::NotCaptured,
         Self::LeftOut,
+        Self::Dropped,
         Self::UnmarkedRows,
         Self::KeptRows,
         Self::Refilled,
@@ -135,6 +138,7 @@ impl AlertKind {
             Self::Denied => "denied",
             Self::NotCaptured => "not_captured",
             Self::LeftOut => "left_out",
+            Self::Dropped => "dropped",
             Self::UnmarkedRows => "unmarked_rows",
             Self::KeptRows => "kept_rows",
             Self::Refilled => "refilled",
@@ -255,6 +259,11 @@ fn raise_fault_alerts(p: &PipelineReport, now: u64, t: &AlertThresholds, mut ale
     }
     if let Some(text) = p.describe_events_left_out_by_config() {
         alert(AlertKind::LeftOut, text);
+    }
+    for sink in &p.sinks {
+        for text in &sink.dropped {
+            alert(AlertKind::Dropped, diagnosis!("sink `{}`: {text}", sink.id));
+        }
     }
     if let Some(text) = p.describe_unmarked_rows() {
         alert(AlertKind::UnmarkedRows, text);

@@ -405,6 +405,13 @@ pub(crate) const METRICS: &[Metric] = &[
         reading: MetricReading::Gauge(|s| Some(s.marks.as_ref()?.pending as f64)),
     },
     Metric {
+        name: "dropping_events",
+        unit: "0 or 1",
+        labels: &[],
+        help: "1 if a target or its consumers have dropped events since the last reload",
+        reading: MetricReading::Gauge(|s| Some(bool_as_gauge(s.sinks.iter().any(|sink| !sink.dropped.is_empty())))),
+    },
+    Metric {
         name: "marks_failing",
         unit: "0 or 1",
         labels: &[],

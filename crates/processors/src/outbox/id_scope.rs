@@ -1,13 +1,17 @@
-//! Keeps the ids of different outboxes apart, for a target that drops a message whose id it has seen.
+//! Keeps the ids of different events apart, for a target that drops a message whose id it has seen.
 //!
 //! Two outboxes can both number their events from 1, so such an id gets its outbox's name as its scope. The ids of the
-//! pipeline's first outbox have no scope: a pipeline with one outbox needs none, and an outbox that is added later must not
-//! change its ids.
+//! pipeline's first outbox have no name: a pipeline with one outbox needs none, and an outbox that is added later must not
+//! change its ids. An id that comes from a counter also gets a [tag](tailpost_core::record::event_id).
 
 use std::sync::{Arc, OnceLock};
 
-use tailpost_config::{NamePattern, SourceConfig};
+use sha2::{Digest, Sha256};
+use tailpost_config::{NamePattern, Pipeline};
+use tailpost_core::event::{Change, ChangeEvent};
 use tailpost_core::position::UnprefixedIdOutbox;
+use tailpost_core::record::EventMetadata;
+use tailpost_core::record::event_id::{has_counter, is_globally_unique_id};
 use tailpost_core::row::{NameCase, Table};
 
 use super::OutboxChange;
@@ -15,6 +19,8 @@ use super::OutboxChange;
 /// Finds the scope of an event's own id.
 #[derive(Debug, Clone)]
 pub(crate) struct EventIdNamespaces {
+    /// The names of the pipeline and of its database.
+    origin: String,
     /// The choice of a pipeline that has no checkpoint.
     of_file: UnprefixedIdOutbox,
     /// The checkpoint's choice. The source sets it before its first event.
@@ -24,16 +30,67 @@ pub(crate) struct EventIdNamespaces {
 }
 
 impl EventIdNamespaces {
-    pub(crate) fn new(source: &SourceConfig, of_checkpoint: Arc<OnceLock<UnprefixedIdOutbox>>) -> Self {
+    pub(crate) fn new(pipeline: &Pipeline, of_checkpoint: Arc<OnceLock<UnprefixedIdOutbox>>) -> Self {
+        let database = pipeline.source.database_of_messages().unwrap_or_default();
         Self {
-            of_file: source.default_outbox_with_unprefixed_ids(),
+            origin: format!("{}/{database}", pipeline.name),
+            of_file: pipeline.source.default_outbox_with_unprefixed_ids(),
             of_checkpoint,
             last: None,
         }
     }
 
-    /// `None` if the id needs no scope.
-    pub(super) fn namespace_for_event_id(&mut self, change: OutboxChange<'_>, own_id: &str) -> Option<Arc<str>> {
+    /// `owner` is the change that has brought the id; `None` if the id is derived from the event's position.
+    pub(super) fn set_scope(
+        &mut self,
+        metadata: &mut EventMetadata,
+        event: &ChangeEvent,
+        owner: Option<OutboxChange<'_>>,
+    ) {
+        let Some(change) = owner else {
+            return self.tag_derived_id(metadata, event);
+        };
+        if !is_globally_unique_id(&metadata.event_id) {
+            metadata.id_scope = self.outbox_name(change);
+            if has_counter(&metadata.event_id) {
+                metadata.add_id_tag(match change {
+                    // The content includes the id. An application may write the same message again on purpose.
+                    OutboxChange::Message(message) => {
+                        first_bits(Sha256::new_with_prefix(&self.origin).chain_update(&message.content))
+                    }
+                    OutboxChange::Insert(_) => self.tag(event),
+                });
+            }
+        }
+    }
+
+    /// A position is a counter too, unless it has the server's UUID.
+    pub(crate) fn tag_derived_id(&self, metadata: &mut EventMetadata, event: &ChangeEvent) {
+        if !is_globally_unique_id(&metadata.event_id) {
+            metadata.add_id_tag(self.tag(event));
+        }
+    }
+
+    /// Targets remember the tags, so a change of this function causes duplicates.
+    fn tag(&self, event: &ChangeEvent) -> u64 {
+        let mut hash = Sha256::new_with_prefix(format!("{} {} ", self.origin, event.position));
+        // A stored row and a message outside a transaction get a new time with each delivery.
+        let has_commit_time = !event.position.is_backfilled() && !event.position.is_outside_transaction();
+        match event.change.underlying_change() {
+            Change::Message(message) if !has_commit_time => hash.update(&message.content),
+            Change::Row(row) if !has_commit_time => {
+                for cell in row.after.iter().flat_map(|row| &row.values) {
+                    hash.update(cell.bytes().map_or(&[][..], |bytes| bytes));
+                    hash.update([0]);
+                }
+            }
+            _ => hash.update(event.commit_time_us.to_be_bytes()),
+        }
+        first_bits(hash)
+    }
+
+    /// `None` for the outbox whose ids have no name.
+    fn outbox_name(&mut self, change: OutboxChange<'_>) -> Option<Arc<str>> {
         let bare = self.of_checkpoint.get().unwrap_or(&self.of_file);
         let scope = match change {
             OutboxChange::Message(message) => Some(&message.prefix)
@@ -44,8 +101,13 @@ impl EventIdNamespaces {
                 self.last.get_or_insert_with(described).1.as_ref()
             }
         };
-        scope.filter(|_| !is_globally_unique_id(own_id)).cloned()
+        scope.cloned()
     }
+}
+
+fn first_bits(hash: Sha256) -> u64 {
+    let hash: [u8; 32] = hash.finalize().into();
+    u64::from_be_bytes(std::array::from_fn(|at| hash[at]))
 }
 
 fn id_namespace_for_table(table: &Table, bare: &UnprefixedIdOutbox) -> Option<Arc<str>> {
@@ -57,49 +119,4 @@ fn id_namespace_for_table(table: &Table, bare: &UnprefixedIdOutbox) -> Option<Ar
         NameCase::Sensitive => name.into(),
         NameCase::Insensitive => name.to_lowercase().into(),
     })
-}
-
-/// Whether the id contains a UUID, or is a UUID without dashes or a ULID. Targets remember the ids, so this rule must
-/// never change.
-fn is_globally_unique_id(id: &str) -> bool {
-    let is_uuid = |text: &[u8]| {
-        text.iter().enumerate().all(|(at, byte)| match at {
-            8 | 13 | 18 | 23 => *byte == b'-',
-            _ => byte.is_ascii_hexdigit(),
-        })
-    };
-    let id = id.as_bytes();
-    // Digits alone can be a counter that is padded with zeros.
-    let has_letter = || id.iter().any(u8::is_ascii_alphabetic);
-    match id {
-        [b'0'..=b'7', ..] if id.len() == 26 => id.iter().all(u8::is_ascii_alphanumeric) && has_letter(),
-        _ if id.len() == 32 => id.iter().all(u8::is_ascii_hexdigit) && has_letter(),
-        _ => id.windows(36).any(is_uuid),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn uuids_and_ulids_are_classified_as_globally_unique_ids_and_counters_are_not() {
-        for id in [
-            "3e11fa47-71ca-11e1-9e33-c80aa9429562",
-            "evt_3E11FA47-71CA-11E1-9E33-C80AA9429562",
-            "3e11fa4771ca11e19e33c80aa9429562",
-            "01JD3M8Q5V7W9X2Y4Z6A8B0C1D",
-        ] {
-            assert!(is_globally_unique_id(id), "{id}");
-        }
-        for id in [
-            "1",
-            "order-1",
-            &format!("{:026}", 1),
-            &format!("{:032}", 1),
-            &format!("INV{:023}", 1),
-        ] {
-            assert!(!is_globally_unique_id(id), "{id}");
-        }
-    }
 }

@@ -42,9 +42,7 @@ use misquoted_fields::MisquotedFieldDetector;
 use missing_key::KeylessEventTracker;
 use noted_outboxes::NotedOutboxes;
 use payload::PayloadEncoder;
-use record_parts::{
-    ColumnSlots, FormedField, HeaderMapping, KeySource, RecordMapping, StandardFieldTexts, register_required_fields,
-};
+use record_parts::{ColumnSlots, FormedField, HeaderMapping, KeySource, RecordMapping, register_required_fields};
 use retry_overrides::RetryFieldSlots;
 pub use stored_headers::stored_header_values;
 use tailpost_config::pipeline::{
@@ -247,17 +245,6 @@ fn register_outbox_column_names(
             RetryFieldSlots::new(&pipeline::RetryColumns::default(), names)
         },
     }
-}
-
-/// An id that is derived from a position needs no scope.
-fn outbox_name_to_qualify_id(
-    scopes: &mut Option<EventIdNamespaces>,
-    change: OutboxChange<'_>,
-    texts: &StandardFieldTexts<'_>,
-) -> Option<Arc<str>> {
-    scopes
-        .as_mut()?
-        .namespace_for_event_id(change, texts.explicit_event_id()?)
 }
 
 fn build_header_mapping(config: &pipeline::OutboxConfig, names: &mut FieldRegistry) -> HeaderMapping {
@@ -483,7 +470,7 @@ impl OutboxProcessor {
         let text = |slot| self.mapping.field_text(&fields, slot);
         let texts = self.mapping.read_standard_fields(change, &fields, text)?;
         if let Some(duplicate_ids) = &mut self.duplicate_ids {
-            duplicate_ids.sample_id_for_duplicate_check(event, change, texts.explicit_event_id());
+            duplicate_ids.sample_id_for_duplicate_check(event, change, &texts, payload);
         }
         if self.mapping.strict {
             self.mapping.require_standard_fields(&texts)?;
@@ -496,7 +483,9 @@ impl OutboxProcessor {
             let mut metadata = self
                 .mapping
                 .build_metadata(event, (&fields, facts), &texts, ordering, &self.audited)?;
-            metadata.id_scope = outbox_name_to_qualify_id(&mut self.id_scopes, change, &texts);
+            if let Some(scopes) = &mut self.id_scopes {
+                scopes.set_scope(&mut metadata, event, texts.explicit_event_id().map(|_| change));
+            }
             Ok::<_, EventProblem>(metadata)
         });
         let timestamp_ms = self.mapping.timestamp_ms(&fields)?;
@@ -596,10 +585,11 @@ impl OutboxProcessor {
             let metadata = self
                 .mapping
                 .build_metadata(event, (&fields, facts), &texts, ordering, &self.audited);
-            Some(EventMetadata {
-                id_scope: outbox_name_to_qualify_id(&mut self.id_scopes, change, &texts),
-                ..metadata.ok()?
-            })
+            let mut metadata = metadata.ok()?;
+            if let Some(scopes) = &mut self.id_scopes {
+                scopes.set_scope(&mut metadata, event, texts.explicit_event_id().map(|_| change));
+            }
+            Some(metadata)
         });
         let Ok((mut headers, aggregate_id)) = self.mapping.build_headers(event, &fields, texts, text);
         // Ignore errors here: one of these headers may be the reason why the record failed.

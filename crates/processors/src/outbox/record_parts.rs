@@ -160,8 +160,8 @@ pub(super) struct StandardFieldTexts<'a> {
     /// The event's own id, and its field if it comes from only one.
     event_id: Option<(Option<FieldSlot>, FieldText<'a>)>,
     aggregate_type: Option<FieldText<'a>>,
-    aggregate_id: Option<FieldText<'a>>,
-    event_type: Option<FieldText<'a>>,
+    pub(super) aggregate_id: Option<FieldText<'a>>,
+    pub(super) event_type: Option<FieldText<'a>>,
 }
 
 impl StandardFieldTexts<'_> {

@@ -17,6 +17,7 @@ use super::envelope::EnvelopeWriter;
 use super::error::{EventProblem, MissingValueRemedy, PartialRecord, ProcessErrorKind};
 use super::field::lookup::{ChangeFieldRef, FieldLookup, FieldLookupResult};
 use super::field::{FieldRegistry, FieldValue};
+use super::outbox::EventIdNamespaces;
 use super::routing::exchange::ExchangeTemplate;
 use super::routing::ordering::CompiledOrdering;
 use super::routing::topic::TopicNameBuilder;
@@ -35,6 +36,8 @@ pub(super) struct TableRecordBuilder {
     key: Option<CompiledTemplate<ChangeFieldRef>>,
     /// The ordering to put in each record's metadata; `None` if records need no metadata.
     metadata_ordering: Option<CompiledOrdering<ChangeFieldRef>>,
+    /// `None` unless the sink's target compares ids.
+    id_scopes: Option<EventIdNamespaces>,
     /// The templates of the extra fields for the audit log, in the configured order.
     audited: Vec<CompiledTemplate<ChangeFieldRef>>,
     envelope: EnvelopeWriter,
@@ -101,6 +104,7 @@ impl TableRecordBuilder {
             value,
             key,
             metadata_ordering,
+            id_scopes: sink.id_scopes.clone(),
             audited,
             names,
             envelope,
@@ -188,7 +192,7 @@ impl TableRecordBuilder {
                 .render_key_template("ordering_key", template, event, change)?
                 .map_or(OrderingKey::Unordered, OrderingKey::Key),
         };
-        Ok(Some(Box::new(EventMetadata {
+        let mut metadata = Box::new(EventMetadata {
             event_id: event.position.to_string(),
             id_scope: None,
             event_type: None,
@@ -203,7 +207,11 @@ impl TableRecordBuilder {
                 };
                 self.audited.iter().map(found).collect()
             },
-        })))
+        });
+        if let Some(scopes) = &self.id_scopes {
+            scopes.tag_derived_id(&mut metadata, event);
+        }
+        Ok(Some(metadata))
     }
 
     /// Renders a key template; `None` if the result is empty or a field has no text. The table's columns must already

@@ -356,8 +356,10 @@ impl PastEventsComparison {
             return true;
         };
         if !self.keeps_only_newest.contains_key(topic) {
-            self.keeps_only_newest
-                .insert(topic.clone(), target.may_keep_only_newest_per_key(topic).await);
+            self.keeps_only_newest.insert(
+                topic.clone(),
+                target.keeps_only_newest_per_key(topic).await.unwrap_or(true),
+            );
         }
         self.keeps_only_newest[topic]
     }

@@ -10,9 +10,10 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use futures_util::future::try_join_all;
 use jiff::Timestamp;
-use tailpost_clients::nats::{NatsConnection, StreamMessage};
+use tailpost_clients::nats::{NatsConnection, StreamMessage, StreamSettings, subject_matches};
 use tailpost_config::NatsConfig;
 use tailpost_core::delivery::DeliveryError;
+use tailpost_core::record::event_id::without_id_tags;
 use tailpost_core::record::{Header, HeaderList, Record};
 use tailpost_sink::standard_headers::is_nats_alias;
 use tailpost_sink_queues::build_nats_headers;
@@ -22,6 +23,8 @@ use super::{
     unverifiable_ranges_from_result,
 };
 
+/// A higher `max_msgs_per_subject` only limits the size of a stream.
+const MAX_BUCKET_HISTORY: i64 = 64;
 const PARALLEL_REQUESTS: usize = 24;
 /// The answers to parallel requests share one connection and one timeout.
 const PARALLEL_BYTES: usize = 1 << 20;
@@ -30,6 +33,7 @@ pub(super) struct JetstreamReader {
     config: NatsConfig,
     connection: NatsConnection,
     stream_by_subject: HashMap<Arc<str>, String>,
+    known_settings: HashMap<String, StreamSettings>,
     pub(super) next_sequences: HashMap<String, u64>,
 }
 
@@ -39,6 +43,7 @@ impl JetstreamReader {
             connection: NatsConnection::connect(config).await?,
             config: config.clone(),
             stream_by_subject: HashMap::new(),
+            known_settings: HashMap::new(),
             next_sequences: HashMap::new(),
         })
     }
@@ -81,13 +86,29 @@ impl JetstreamReader {
         spots
     }
 
-    /// Whether the stream may drop a subject's older messages for a new one.
-    pub(super) async fn may_drop_older_messages(&mut self, subject: &str) -> bool {
-        let Ok(stream) = self.find_stream(&subject.into()).await else {
-            return true;
+    /// Whether the stream keeps the state of each subject, as a key-value bucket does. `None` if it does not tell.
+    pub(super) async fn keeps_only_last_messages(&mut self, subject: &str) -> Option<bool> {
+        let keeps_state = |stream: &StreamSettings| {
+            (1..=MAX_BUCKET_HISTORY).contains(&stream.max_msgs_per_subject) && !stream.discard_new_per_subject
         };
-        let settings = self.connection.fetch_stream_settings(&stream).await.ok().flatten();
-        settings.is_none_or(|settings| settings.max_msgs_per_subject > 0 && !settings.discard_new_per_subject)
+        let has_subject = |stream: &&StreamSettings| stream.subjects.iter().any(|own| subject_matches(own, subject));
+        if let Some(stream) = self.known_settings.values().find(has_subject) {
+            return Some(keeps_state(stream));
+        }
+        let name = self.find_stream(&subject.into()).await.ok()?;
+        let settings = self.connection.fetch_stream_settings(&name).await.ok()??;
+        Some(keeps_state(self.known_settings.entry(name).or_insert(settings)))
+    }
+
+    /// Whether the messages are known to be stored under the subject to which they are sent.
+    pub(super) fn keeps_subject(&self, subject: &str) -> bool {
+        let unchanged = self
+            .known_settings
+            .values()
+            .filter(|stream| stream.subject_transform.is_none());
+        unchanged
+            .flat_map(|stream| &stream.subjects)
+            .any(|own| subject_matches(own, subject))
     }
 
     async fn find_stream(&mut self, subject: &Arc<str>) -> Result<String, UnverifiableCause> {
@@ -210,10 +231,14 @@ fn parse_time_ms(text: &str) -> Option<i64> {
 
 /// `None` for a command to the server, because the sink's commands differ from one attempt to the next.
 fn stored_header(name: &str, value: &str) -> Option<Header> {
-    let is_command = name.starts_with("Nats-") && name != AsRef::<str>::as_ref(&NATS_MESSAGE_ID);
-    (!is_command).then(|| Header {
+    let value = match name {
+        _ if name == AsRef::<str>::as_ref(&NATS_MESSAGE_ID) => without_id_tags(value.trim()),
+        _ if name.starts_with("Nats-") => return None,
+        _ => value.trim().to_owned(),
+    };
+    Some(Header {
         name: name.into(),
-        value: Some(Bytes::from(value.trim().to_owned())),
+        value: Some(Bytes::from(value)),
     })
 }
 

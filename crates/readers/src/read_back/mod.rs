@@ -15,7 +15,8 @@ use std::time::Duration;
 use futures_util::future::{BoxFuture, LocalBoxFuture};
 use jetstream::JetstreamReader;
 use kafka::KafkaReader;
-pub use newest_records::{NewerIf, NewestRecordsByKey};
+pub use newest_records::NewerIf;
+pub(crate) use newest_records::NewestRecordsByKey;
 use tailpost_config::{Pipeline, QueueTarget, SinkConfig};
 use tailpost_core::delivery::DeliveryError;
 use tailpost_core::record::Record;
@@ -199,12 +200,17 @@ impl TargetReader {
         matches!(self.0, AnyReader::Redis(_))
     }
 
-    /// Whether a record may erase the earlier records of its key or subject. True if the server does not tell.
-    pub(crate) async fn may_keep_only_newest_per_key(&mut self, topic: &str) -> bool {
+    /// Whether this kind of target can have topics in which a record erases the earlier records of its key.
+    fn may_replace_records(sink: &SinkConfig) -> bool {
+        Self::supports(sink) && !matches!(sink.queue_target(), Some(QueueTarget::Redis(_)))
+    }
+
+    /// Whether a record erases the earlier records of its key or subject. `None` if the server does not tell.
+    pub(crate) async fn keeps_only_newest_per_key(&mut self, topic: &str) -> Option<bool> {
         match &mut self.0 {
-            AnyReader::Kafka(reader) => block_in_place(|| reader.may_be_compacted(topic)),
-            AnyReader::Jetstream(reader) => Box::pin(reader.may_drop_older_messages(topic)).await,
-            AnyReader::Redis(_) => false,
+            AnyReader::Kafka(reader) => block_in_place(|| reader.is_compacted(topic)),
+            AnyReader::Jetstream(reader) => Box::pin(reader.keeps_only_last_messages(topic)).await,
+            AnyReader::Redis(_) => Some(false),
         }
     }
 

@@ -8,11 +8,12 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use newer_records::{NewerRecordGuard, ReplayedTopics, warn_if_newer_records_may_be_erased};
+use newer_records::NewerRecordGuard;
 use sink::{ReplayRecordChanges, ReplaySink};
 use tailpost_config::{Pipeline, SchemaRegistration};
 use tailpost_core::acks::Acks;
 use tailpost_core::position::Position;
+use tailpost_core::skip::SkipReason;
 use tailpost_core::status::{PipelineStatus, Totals};
 use tailpost_factories::sinks::SinkFactory;
 use tailpost_factories::sources::SourceFactory;
@@ -20,7 +21,7 @@ use tailpost_processors::{DeadLetteredEvents, ProcessorChain};
 use tailpost_relay::supervisor::without_checkpoint::{NullCheckpointStore, run_without_checkpoint};
 use tailpost_relay::supervisor::{PartsFactory, PipelineError, SinkIndex, new_pipeline_status};
 use tailpost_sink::SinkError;
-use tailpost_source::replay::ReplayFilter;
+use tailpost_source::replay::{ReplayFilter, SharedReplayFindings};
 use tailpost_source::{LogChannel, SourceError, SourceOptions};
 use tailpost_stores::checkpoints::CheckpointError;
 use tailpost_stores::delivered::DeliveryNotes;
@@ -36,6 +37,7 @@ use super::past_events::{PastEventSelection, pipeline_for_replay};
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The events to replay, and where they go.
+#[derive(Clone)]
 pub struct ReplayRequest {
     pub events: PastEventSelection,
     /// The topic or URL that replaces each record's own.
@@ -67,6 +69,29 @@ pub async fn replay(
     stop: CancellationToken,
     mut report: impl FnMut(ReplayProgress),
 ) -> Result<Totals, PipelineError> {
+    let mut totals = run_pass(pipeline.clone(), request.clone(), stop.clone(), &mut report).await?;
+    if request.guard.as_ref().is_some_and(|guard| guard.end_first_pass()) && !request.is_dry_run && !stop.is_cancelled()
+    {
+        // The first pass has counted every event. Only the target's answers are new.
+        let mut request = request;
+        request.events.tally = SharedReplayFindings::default();
+        request.refused = Arc::new(request.refused.copy_without_counts());
+        let second = run_pass(pipeline, request, stop, &mut report).await?;
+        totals.dropped_unread += second.dropped_unread;
+        if let refused @ 1.. = second.skipped.count_for(SkipReason::Rejected) {
+            totals.received += refused;
+            totals.skipped.add(SkipReason::Rejected, refused);
+        }
+    }
+    Ok(totals)
+}
+
+async fn run_pass(
+    pipeline: Pipeline,
+    request: ReplayRequest,
+    stop: CancellationToken,
+    report: &mut impl FnMut(ReplayProgress),
+) -> Result<Totals, PipelineError> {
     let span = tracing::info_span!("replay", name = pipeline.name);
     let events = request.events;
     let mut pipeline = pipeline_for_replay(pipeline, "replay", &events.origin);
@@ -79,13 +104,6 @@ pub async fn replay(
     }
     let status = new_pipeline_status(&pipeline);
     let SourcePlan { purpose, from, filter } = events.plan_source(&pipeline);
-    let (topics, new_topics) = ReplayedTopics::channel();
-    let warning = stop
-        .clone()
-        .run_until_cancelled_owned(Box::pin(warn_if_newer_records_may_be_erased(
-            pipeline.clone(),
-            new_topics,
-        )));
     let parts = ReplayParts {
         source: SourceFactory::new(unique_reader_identity(&pipeline, "replay"), &pipeline.source, purpose),
         from,
@@ -96,11 +114,10 @@ pub async fn replay(
         notes: request.notes,
         redirect,
         sink: (!request.is_dry_run).then(|| SinkFactory::new(&pipeline, Path::new(""))),
-        mark: ReplayRecordChanges::new(request.to.as_deref(), topics),
+        mark: ReplayRecordChanges::new(request.to.as_deref()),
         status: Arc::clone(&status),
     };
-    let relaying = Box::pin(run_without_checkpoint(parts, pipeline, &status, true, stop).instrument(span));
-    let mut running = Box::pin(async { tokio::join!(relaying, warning).0 });
+    let mut running = Box::pin(run_without_checkpoint(parts, pipeline, &status, true, stop).instrument(span));
     let mut log_bytes = 1;
     loop {
         let ended = timeout(PROGRESS_INTERVAL, &mut running).await;

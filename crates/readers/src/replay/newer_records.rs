@@ -1,101 +1,110 @@
-//! Holds back a replayed record that would erase a newer record in the target, and warns where one may.
+//! Holds back a replayed record that would erase a newer record in the target.
+//!
+//! A key's old events do no harm if its newest event follows them. A replay knows that only at its end, so it sends the
+//! records of such keys in a second pass.
 
-use std::collections::HashSet;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use tailpost_config::Pipeline;
 use tailpost_core::record::Record;
-use tailpost_core::report::{Diagnosis, diagnosis, log_failure};
-use tokio::sync::mpsc;
+use tailpost_core::report::{Diagnosis, diagnosis};
 
-use crate::comparison::fingerprint::Fingerprinter;
-use crate::read_back::{NewerIf, NewestRecordsByKey, ReadPurpose, TargetReader};
-
-const MAX_CHECKED_TOPICS: usize = 1000;
+use crate::read_back::{NewerIf, NewestRecordsByKey};
 
 pub fn may_erase_newer_record() -> Diagnosis {
-    diagnosis!("the topic is compacted, and the key's last record is another event that may be newer").with_remedy(
+    diagnosis!("the topic keeps one record of each key, and the key's last record may be a newer event").with_remedy(
         "list the key's events with `tailpost verify --where`. If this event is the newest, send it with --overwrite, \
          which erases that record",
     )
 }
 
 /// All sessions of a replay's sink share one guard.
-pub struct NewerRecordGuard {
-    newest: Mutex<NewestRecordsByKey>,
-    held_back: AtomicU64,
+pub struct NewerRecordGuard(Mutex<GuardState>);
+
+struct GuardState {
+    newest: NewestRecordsByKey,
+    /// By the checksum of the topic and the key.
+    held: HashMap<u64, HeldKey>,
+    /// `None` in the first pass.
+    second_pass_tag: Option<u64>,
+}
+
+struct HeldKey {
+    first_id: String,
+    count: u64,
+    /// Whether the key's last record so far erases nothing newer.
+    ends_safely: bool,
 }
 
 impl NewerRecordGuard {
-    pub fn for_kafka_sink(pipeline: &Pipeline, newer_if: NewerIf) -> Option<Arc<Self>> {
-        let fingerprinter = Fingerprinter::new(pipeline, false);
-        let identify_event = Box::new(move |record: &Record| fingerprinter.id_or_value_checksum(record));
-        Some(Arc::new(Self {
-            newest: Mutex::new(NewestRecordsByKey::for_kafka_sink(pipeline, newer_if, identify_event)?),
-            held_back: AtomicU64::new(0),
-        }))
+    /// `None` if the leading sink's target replaces no records.
+    pub fn new(pipeline: &Pipeline, newer_if: NewerIf) -> Option<Arc<Self>> {
+        Some(Arc::new(Self(Mutex::new(GuardState {
+            newest: NewestRecordsByKey::new(pipeline, newer_if)?,
+            held: HashMap::new(),
+            second_pass_tag: None,
+        }))))
     }
 
-    pub fn must_hold_back(&self, record: &Record) -> bool {
-        let mut newest = self.newest.lock().unwrap_or_else(PoisonError::into_inner);
-        let may_erase = newest.may_erase_newer_record(record);
-        self.held_back.fetch_add(may_erase.into(), Ordering::Relaxed);
-        may_erase
+    fn lock_state(&self) -> MutexGuard<'_, GuardState> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub fn held_back_count(&self) -> u64 {
-        self.held_back.load(Ordering::Relaxed)
-    }
-}
-
-/// Passes each topic of a replay on once. Only the records tell the topics.
-#[derive(Debug, Clone)]
-pub struct ReplayedTopics {
-    seen: HashSet<Arc<str>>,
-    sender: mpsc::Sender<Arc<str>>,
-}
-
-impl ReplayedTopics {
-    pub fn channel() -> (Self, mpsc::Receiver<Arc<str>>) {
-        let (sender, receiver) = mpsc::channel(MAX_CHECKED_TOPICS);
-        (
-            Self {
-                seen: HashSet::new(),
-                sender,
-            },
-            receiver,
-        )
+    /// Judges one record by itself.
+    pub fn may_erase_newer_record(&self, record: &Record) -> bool {
+        self.lock_state().newest.may_erase_newer_record(record)
     }
 
-    pub fn add(&mut self, topic: &Arc<str>) {
-        if self.seen.len() < MAX_CHECKED_TOPICS && self.seen.insert(Arc::clone(topic)) {
-            // The receiver is gone after its warning.
-            let _ = self.sender.try_send(Arc::clone(topic));
+    /// Whether the present pass sends the record.
+    pub(super) fn admit(&self, record: &mut Record) -> bool {
+        let state = &mut *self.lock_state();
+        let key = state.newest.key_checksum(record);
+        if let Some(tag) = state.second_pass_tag {
+            // JetStream could store a key's old events, and drop its newest one as a duplicate.
+            record.metadata.iter_mut().for_each(|metadata| metadata.add_id_tag(tag));
+            return state.held.get(&key).is_some_and(|held| held.ends_safely);
         }
+        let is_safe = !state.newest.may_erase_newer_record(record);
+        if is_safe && !state.held.contains_key(&key) {
+            return true;
+        }
+        let held = state.held.entry(key).or_insert_with(|| HeldKey {
+            first_id: record
+                .metadata
+                .as_ref()
+                .map(|metadata| metadata.event_id.clone())
+                .unwrap_or_default(),
+            count: 0,
+            ends_safely: false,
+        });
+        (held.count, held.ends_safely) = (held.count + 1, is_safe);
+        false
     }
-}
 
-/// Ends after the first warning, or when all senders are dropped.
-pub async fn warn_if_newer_records_may_be_erased(pipeline: Pipeline, mut topics: mpsc::Receiver<Arc<str>>) {
-    let Some(mut topic) = topics.recv().await else { return };
-    // The kinds of target that cannot be read replace no records. The sink itself reports a failed connection.
-    let Ok(mut target) = TargetReader::connect(&pipeline, ReadPurpose::Following).await else {
-        return;
-    };
-    while !target.may_keep_only_newest_per_key(&topic).await {
-        let Some(next) = topics.recv().await else { return };
-        topic = next;
+    /// Logs the keys that stay held back. Returns whether a second pass has records to send.
+    pub(super) fn end_first_pass(&self) -> bool {
+        let mut state = self.lock_state();
+        for held in state.held.values().filter(|held| !held.ends_safely) {
+            let (id, events) = (&held.first_id, held.count);
+            tracing::warn!(
+                id,
+                events,
+                "a key is held back from this event on, because it may erase a newer record"
+            );
+        }
+        state.second_pass_tag = Some(rand::random());
+        state.held.values().any(|held| held.ends_safely)
     }
-    log_failure!(
-        warn,
-        diagnosis!(
-            "a replayed event can erase a newer record of its key: `{topic}` is compacted, has \
-             `max_msgs_per_subject`, or does not show its settings"
-        )
-        .with_remedy(
-            "if it has newer records, replay with --to another topic. After a replay, let the application write the \
-             present state again, or replay the later events from the log if it still has them"
-        )
-    );
+
+    /// The number of records that no pass sends.
+    pub fn held_back_count(&self) -> u64 {
+        let state = self.lock_state();
+        state
+            .held
+            .values()
+            .filter(|held| !held.ends_safely)
+            .map(|held| held.count)
+            .sum()
+    }
 }

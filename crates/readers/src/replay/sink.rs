@@ -11,37 +11,34 @@ use tailpost_factories::sinks::AnySink;
 use tailpost_sink::{ReturnedRecord, Sink, SinkError};
 use tokio::time::Instant;
 
-use super::newer_records::{NewerRecordGuard, ReplayedTopics};
+use super::newer_records::NewerRecordGuard;
 
 /// The changes that a replay makes to each record.
 #[derive(Debug, Clone)]
 pub(super) struct ReplayRecordChanges {
     header: Header,
     to: Option<Arc<str>>,
-    topics: ReplayedTopics,
 }
 
 impl ReplayRecordChanges {
-    pub(super) fn new(to: Option<&str>, topics: ReplayedTopics) -> Self {
+    pub(super) fn new(to: Option<&str>) -> Self {
         Self {
             header: Header {
                 name: REPLAYED_AT.into(),
                 value: Some(format_rfc3339_millis(SystemTime::now()).into()),
             },
             to: to.map(Arc::from),
-            topics,
         }
     }
 
     /// A record that the sink gave back comes here again, so this must not add the header twice.
-    fn apply(&mut self, record: &mut Record) {
+    fn apply(&self, record: &mut Record) {
         record.headers.retain(|header| header.name != self.header.name);
         record.headers.push(self.header.clone());
         if let Some(to) = &self.to {
             // The partition number belongs to the original topic.
             (record.topic, record.partition) = (Arc::clone(to), None);
         }
-        self.topics.add(&record.topic);
     }
 }
 
@@ -55,24 +52,16 @@ pub(super) struct ReplaySink {
 
 impl Sink for ReplaySink {
     fn send(&mut self, seq: Seq, mut outgoing: OutgoingRecord) -> Result<(), ReturnedRecord> {
+        let mut is_held_back = false;
         if let OutgoingRecord::Record(record) = &mut outgoing {
             self.changes.apply(record);
-        }
-        let is_held_back = self
-            .guard
-            .as_ref()
-            .is_some_and(|guard| guard.must_hold_back(outgoing.record()));
-        if let (true, Some(metadata)) = (is_held_back, &outgoing.record().metadata) {
-            tracing::warn!(
-                id = metadata.event_id,
-                "event held back, because it may erase a newer record"
-            );
+            is_held_back = self.guard.as_ref().is_some_and(|guard| !guard.admit(record));
         }
         match &mut self.target {
             Some(sink) if !is_held_back => sink.send(seq, outgoing),
             _ => {
                 // The target does not have the record, so its row must stay.
-                self.acks.report_dropped_as_duplicate(seq);
+                self.acks.report_dropped_by_target(seq);
                 self.acks.report_acked(seq);
                 Ok(())
             }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use tailpost_clients::schema_registry::{RegistryError, SchemaFetcher};
 use tailpost_core::report::log_throttle::LogThrottle;
 use tailpost_core::report::{diagnosis, log_failure};
-use tailpost_core::status::PipelineStatus;
+use tailpost_core::status::{DropCause, PipelineStatus};
 use tailpost_processors::{Notice, ProcessorChain, UnknownColumn};
 use tokio::time::Instant;
 
@@ -102,12 +102,16 @@ fn report_notice(processor: &str, notice: Notice, status: &PipelineStatus, throt
                 }
             }
         }
-        Notice::DuplicateIds(outbox) => tracing::warn!(
-            %processor,
-            outbox,
-            "different events have the same id, so a target or a consumer may drop them as duplicates; unless they \
-             are duplicates, set `columns.event_id` of the outbox processor to a unique field or to null"
-        ),
+        Notice::DuplicateIds(outbox) => status.report_dropped_events(DropCause::SameId, || {
+            diagnosis!(
+                "different events have the same id in outbox `{outbox}`, so a target or a consumer may drop them as \
+                 duplicates"
+            )
+            .with_remedy(format!(
+                "set `columns.event_id` of processor `{processor}` to a unique field or to null, or move a counter \
+                 that was set back beyond its old values"
+            ))
+        }),
         Notice::NullValue(outbox) => {
             log_failure!(
                 warn,

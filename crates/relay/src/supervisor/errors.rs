@@ -36,7 +36,8 @@ pub enum PipelineError {
 
 impl PipelineError {
     /// The line for the log and the status. It has no data of an event, so it says where to see the event of a halt.
-    pub(super) fn describe_for_operator(&self, pipeline: &str, state_dir: &Path) -> Diagnosis {
+    /// `needs_store` says that `give-up` works only with `spec.dead_letter`, which is not set.
+    pub(super) fn describe_for_operator(&self, pipeline: &str, state_dir: &Path, needs_store: bool) -> Diagnosis {
         let halt = match self {
             Self::Halted(halt) if !halt.is_setup_error() => halt,
             _ => return self.diagnosis(),
@@ -62,6 +63,13 @@ impl PipelineError {
                     format!("`{command}{sink}` makes it a dead letter (without --sink if other sinks refuse it too)")
                 }
                 _ => format!("`{command}` makes it a dead letter (with{sink} if the other sinks take it)"),
+            }
+        });
+        let remedy = remedy.map(|text| {
+            if needs_store {
+                format!("once `spec.dead_letter` is set, {text}")
+            } else {
+                text
             }
         });
         self.diagnosis().with_remedies(hint).with_remedies(remedy)

@@ -95,6 +95,7 @@ pub async fn run(
     let clean_stop = CleanStopMarker::record_run_start(&pipeline, &options.state_dir, &status);
     let sinks = PipelineSink::all_from_pipeline(&pipeline, &status);
     let parts = PipelineParts::new(&pipeline, &sinks, file, options.clone(), &mut maintenance);
+    let needs_store = pipeline.sink.is_exactly_once() && pipeline.dead_letter.is_none();
     let audit_ended = audit.wait_for_writer_exit();
     let supervisor = Supervisor {
         parts: Arc::new(parts),
@@ -133,7 +134,7 @@ pub async fn run(
     let failure = result.as_ref().err();
     report_end(
         &status,
-        failure.map(|error| error.describe_for_operator(&status.name, &options.state_dir)),
+        failure.map(|error| error.describe_for_operator(&status.name, &options.state_dir, needs_store)),
     );
     result
 }

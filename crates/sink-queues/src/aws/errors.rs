@@ -8,14 +8,10 @@ use tailpost_core::report::diagnosis;
 use tailpost_core::report::error_text::one_line_excerpt;
 use tailpost_sink::engine::{AttemptFailure, DeliveryVerdict};
 
-use crate::awaited_topics::not_subscribed_yet;
-
 /// Why a request failed as a whole.
 #[derive(Debug)]
 pub(super) enum CallError {
     Transport(AwsFailure),
-    /// The topic was missing, and now exists without a subscription.
-    NotSubscribedYet,
     Service(AwsError),
 }
 
@@ -39,7 +35,6 @@ impl CallError {
     pub(super) fn cause(&self) -> Option<AwsErrorCause> {
         match self {
             Self::Transport(_) => None,
-            Self::NotSubscribedYet => Some(AwsErrorCause::Missing),
             Self::Service(error) => Some(error.cause()),
         }
     }
@@ -50,7 +45,6 @@ impl CallError {
             Self::Transport(AwsFailure::Cut(why)) => {
                 DeliveryVerdict::retry_later(AttemptFailure::Cut, why.clone().into())
             }
-            Self::NotSubscribedYet => not_subscribed_yet(subject),
             Self::Service(error) => error.to_delivery_verdict(subject),
         }
     }

@@ -9,6 +9,7 @@ mod sqs;
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
 
 use attributes::describe_moved_headers;
 use entry::AwsEntry;
@@ -22,7 +23,7 @@ use tailpost_core::record::Record;
 use tailpost_core::report::{diagnosis, log_failure};
 use tailpost_sink::engine::{AttemptFailure, AttemptVerdicts, DeliveryJob, DeliveryVerdict, TargetClient};
 
-use super::awaited_topics::AwaitedTopics;
+use super::reader_guard::{ReaderLookup, TopicReaders};
 use super::shared_connection::SharedConnection;
 
 /// The most queue URLs to remember.
@@ -35,7 +36,6 @@ pub(crate) struct AwsSender {
     config: AwsConfig,
     client: SharedConnection<AwsClient>,
     queue_urls: Mutex<HashMap<Arc<str>, String>>,
-    awaited_topics: AwaitedTopics,
     reported_headers: Mutex<BTreeSet<Arc<str>>>,
 }
 
@@ -100,13 +100,31 @@ impl TargetClient for AwsSender {
     }
 }
 
+impl ReaderLookup for AwsSender {
+    const READER: &str = "subscription";
+    const LOOKUP_AGE: Duration = Duration::from_secs(60);
+
+    /// Only for SNS.
+    async fn find_readers(&self, topic: &str) -> Option<TopicReaders> {
+        let client = self
+            .client
+            .reuse_or_connect(|_| true, connect(&self.config))
+            .await
+            .ok()?;
+        let arn = sns::topic_arn(&client, self.config.account.as_deref()?, topic);
+        let readers = sns::list_readers(&client, &arn).await;
+        // The publish meets the same fault, and deals with it.
+        client.mark_connection_reusable();
+        readers.ok()
+    }
+}
+
 impl AwsSender {
     pub(crate) fn new(config: &AwsConfig) -> Self {
         Self {
             config: config.clone(),
             client: SharedConnection::default(),
             queue_urls: Mutex::default(),
-            awaited_topics: AwaitedTopics::default(),
             reported_headers: Mutex::default(),
         }
     }
@@ -161,29 +179,12 @@ impl AwsSender {
         let url = match (self.config.service, self.config.account.as_deref()) {
             (AwsService::Sns, account) => {
                 let arn = sns::topic_arn(client, account.unwrap_or_default(), topic);
-                return self.publish_batch(client, &arn, entries).await;
+                return sns::publish_batch(client, &arn, entries).await;
             }
             (AwsService::Sqs, Some(account)) => sqs::queue_url_in_account(client, account, topic),
             (AwsService::Sqs, None) => self.resolve_queue_url(client, topic).await?,
         };
         sqs::send_batch(client, &url, entries).await
-    }
-
-    async fn publish_batch(
-        &self,
-        client: &AwsClient,
-        arn: &str,
-        entries: &[AwsEntry<'_>],
-    ) -> Result<BatchAnswer, CallError> {
-        let drops_messages = async { Box::pin(sns::lists_no_subscription(client, arn)).await };
-        if self.awaited_topics.must_wait(arn, drops_messages).await? {
-            return Err(CallError::NotSubscribedYet);
-        }
-        sns::publish_batch(client, arn, entries).await.inspect_err(|error| {
-            if error.cause() == Some(AwsErrorCause::Missing) {
-                self.awaited_topics.note_missing(arn);
-            }
-        })
     }
 
     async fn resolve_queue_url(&self, client: &AwsClient, queue: &Arc<str>) -> Result<String, CallError> {

@@ -50,7 +50,7 @@ pub(crate) async fn check_aws_sink(
         let metadata = subject.replace('`', "");
         let found = destination_has_receiver(&client, config, topic).await;
         if let Ok(false) = found {
-            let text = diagnosis!("has no confirmed subscription, so it acknowledges and drops each message")
+            let text = diagnosis!("has no confirmed subscription, so it would drop each message")
                 .with_remedy("subscribe first");
             findings.push(Finding::warning(&metadata, text));
         }

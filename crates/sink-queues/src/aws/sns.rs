@@ -9,6 +9,7 @@ use tailpost_clients::http::RESERVED;
 use super::BatchAnswer;
 use super::entry::AwsEntry;
 use super::errors::{AwsError, AwsErrorCause, CallError};
+use crate::reader_guard::TopicReaders;
 
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "PascalCase")]
@@ -105,16 +106,20 @@ pub(super) async fn has_subscribers(client: &AwsClient, arn: &str) -> Result<boo
         .any(|entry| entry.key == "SubscriptionsConfirmed" && entry.value == "0"))
 }
 
-/// Asks for the subscriptions themselves, because the count in [`has_subscribers`] can be wrong. False if that is forbidden.
-pub(super) async fn lists_no_subscription(client: &AwsClient, arn: &str) -> Result<bool, CallError> {
+/// Asks for the subscriptions themselves, because the count in [`has_subscribers`] can be wrong.
+pub(super) async fn list_readers(client: &AwsClient, arn: &str) -> Result<TopicReaders, CallError> {
     let listed = match call_api::<SubscriptionsResponse>(client, SnsForm::new("ListSubscriptionsByTopic", arn)).await {
-        Err(error) if error.cause() == Some(AwsErrorCause::NoPermission) => return Ok(false),
+        Err(error) if error.cause() == Some(AwsErrorCause::NoPermission) => return Ok(TopicReaders::Hidden),
+        Err(error) if error.cause() == Some(AwsErrorCause::Missing) => return Ok(TopicReaders::NoTopic),
         answer => answer?.list_subscriptions_by_topic_result.subscriptions.member,
     };
     // A subscription has no ARN until it is confirmed.
-    Ok(!listed
-        .iter()
-        .any(|subscription| subscription.subscription_arn.starts_with("arn:")))
+    let is_confirmed = |subscription: &SnsResult| subscription.subscription_arn.starts_with("arn:");
+    Ok(if listed.iter().any(is_confirmed) {
+        TopicReaders::Present
+    } else {
+        TopicReaders::Nobody
+    })
 }
 
 pub(super) async fn publish_batch(

@@ -17,6 +17,7 @@ use tailpost_sink::engine::{AttemptFailure, AttemptVerdicts, DeliveryJob, Delive
 use tokio::time::{Instant, timeout_at};
 
 use super::answers::{self, StreamAnswer};
+use super::consumers::StreamConsumers;
 use super::header_order::with_server_headers_first;
 use super::requests::RequestSequencer;
 use super::runs::{KnownStreams, postpone_unstored_records};
@@ -39,6 +40,7 @@ pub(crate) struct JetstreamClient {
     questions: SharedConnection<NatsConnection>,
     /// A user may be allowed to list the streams and not to read their settings. That refusal must fail no other question.
     pub(super) run_questions: SharedConnection<NatsConnection>,
+    pub(super) consumers: StreamConsumers,
     visibility: Mutex<StreamVisibility>,
     known_streams: Mutex<KnownStreams>,
     sequencer: Mutex<RequestSequencer>,
@@ -123,6 +125,7 @@ impl JetstreamClient {
             connection: SharedConnection::default(),
             questions: SharedConnection::default(),
             run_questions: SharedConnection::default(),
+            consumers: StreamConsumers::default(),
             visibility: Mutex::default(),
             known_streams: Mutex::default(),
             sequencer: Mutex::default(),
@@ -199,7 +202,7 @@ impl JetstreamClient {
         }
     }
 
-    fn lock_stream_visibility(&self) -> MutexGuard<'_, StreamVisibility> {
+    pub(super) fn lock_stream_visibility(&self) -> MutexGuard<'_, StreamVisibility> {
         self.visibility.lock().unwrap_or_else(PoisonError::into_inner)
     }
 

@@ -1,6 +1,7 @@
 //! Publishes records to JetStream or to core NATS. This file has the form of their messages.
 
 mod answers;
+mod consumers;
 mod core;
 mod header_order;
 mod jetstream;

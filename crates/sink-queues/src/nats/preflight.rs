@@ -161,11 +161,9 @@ fn check_stream_settings(metadata: &str, stream: &StreamSettings) -> Vec<Finding
             diagnosis!("is kept in memory only, so a restart of its servers loses it").with_remedy("use file storage"),
         ),
         (
-            stream.retention == "interest",
-            diagnosis!(
-                "has `retention: interest`, so it acknowledges and drops a message whose subject has no consumer"
-            )
-            .with_remedy("create durable consumers for all subjects first, or use `retention: limits`"),
+            stream.drops_every_message(),
+            diagnosis!("has `retention: interest` and no consumer, so it would drop each message")
+                .with_remedy("create durable consumers for all subjects, or use `retention: limits`"),
         ),
         (
             stream.discard == "old" && (stream.max_msgs > 0 || stream.max_bytes > 0),

@@ -7,15 +7,11 @@ use tailpost_core::report::diagnosis;
 use tailpost_core::report::error_text::one_line_excerpt;
 use tailpost_sink::engine::{AttemptFailure, DeliveryVerdict};
 
-use crate::awaited_topics::not_subscribed_yet;
-
 #[derive(Debug)]
 pub(super) enum CallError {
     Unsent(DeliveryError),
     /// The connection broke, and the service may have processed the request.
     Cut(String),
-    /// The topic was missing, and now exists without a subscription.
-    NotSubscribedYet,
     Service(PubsubError),
 }
 
@@ -63,7 +59,6 @@ impl CallError {
     pub(super) fn cause(&self) -> Option<PubsubErrorCause> {
         match self {
             Self::Unsent(_) | Self::Cut(_) => None,
-            Self::NotSubscribedYet => Some(PubsubErrorCause::MissingTopic),
             Self::Service(error) => Some(error.cause()),
         }
     }
@@ -72,7 +67,6 @@ impl CallError {
         match self {
             Self::Unsent(error) => error.clone().into(),
             Self::Cut(why) => DeliveryVerdict::connection_broken(subject, why),
-            Self::NotSubscribedYet => not_subscribed_yet(subject),
             Self::Service(error) => error.to_delivery_verdict(subject),
         }
     }

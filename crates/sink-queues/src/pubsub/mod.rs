@@ -4,18 +4,20 @@ mod api;
 mod errors;
 mod message;
 mod preflight;
-mod subscriptions;
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use api::PubsubApi;
 use errors::{CallError, PubsubErrorCause};
 pub(crate) use preflight::check_pubsub_sink;
 use preflight::{Readers, find_readers};
-use subscriptions::SubscriptionWatch;
 use tailpost_config::{OrderingConfig, PubsubConfig};
 use tailpost_core::delivery::DeliveryError;
+use tailpost_core::report::{diagnosis, log_failure};
 use tailpost_sink::engine::{AttemptVerdicts, DeliveryJob, DeliveryVerdict, TargetClient};
 
-use super::awaited_topics::AwaitedTopics;
+use super::reader_guard::{ReaderLookup, TopicReaders};
 use super::shared_connection::{ConnectionLease, SharedConnection};
 
 #[derive(Debug)]
@@ -23,8 +25,7 @@ pub(crate) struct PubsubSender {
     config: PubsubConfig,
     ordering: OrderingConfig,
     api: SharedConnection<PubsubApi>,
-    subscriptions: SubscriptionWatch,
-    awaited_topics: AwaitedTopics,
+    has_warned_of_order: AtomicBool,
 }
 
 impl PubsubSender {
@@ -33,8 +34,7 @@ impl PubsubSender {
             config: config.clone(),
             ordering: ordering.clone(),
             api: SharedConnection::default(),
-            subscriptions: SubscriptionWatch::default(),
-            awaited_topics: AwaitedTopics::default(),
+            has_warned_of_order: AtomicBool::new(false),
         }
     }
 
@@ -47,21 +47,11 @@ impl PubsubSender {
     async fn publish(&self, job: &DeliveryJob) -> Result<(), CallError> {
         let body = message::build_publish_request(job.records())?;
         let api = self.lease_api().await?;
-        let topic = topic_of(job);
-        let drops_messages = async {
-            let readers = Box::pin(find_readers(&api, topic, &self.ordering)).await?;
-            Ok(matches!(readers, Readers::Nobody))
-        };
-        let answer = match self.awaited_topics.must_wait(topic, drops_messages).await {
-            Ok(false) => {
-                Box::pin(self.subscriptions.warn_if_due(&api, topic, &self.ordering)).await;
-                api.call(&api::topic_path(topic, ":publish"), Some(body.into())).await
-            }
-            Ok(true) => Err(CallError::NotSubscribedYet),
-            Err(error) => Err(error),
-        };
+        let answer = api
+            .call(&api::topic_path(topic_of(job), ":publish"), Some(body.into()))
+            .await;
         // A new client reads the certificate files again.
-        if matches!(answer, Ok(_) | Err(CallError::Service(_) | CallError::NotSubscribedYet)) {
+        if matches!(answer, Ok(_) | Err(CallError::Service(_))) {
             api.mark_connection_reusable();
         }
         match answer?["messageIds"].as_array() {
@@ -83,14 +73,37 @@ impl TargetClient for PubsubSender {
         let Err(error) = self.publish(job).await else {
             return AttemptVerdicts::All(DeliveryVerdict::Accepted);
         };
-        if error.cause() == Some(PubsubErrorCause::MissingTopic) {
-            self.awaited_topics.note_missing(topic_of(job));
-        }
         AttemptVerdicts::of_failed_request(error.to_delivery_verdict(&self.target_name(job)), job.items.len())
     }
 
     fn target_name(&self, job: &DeliveryJob) -> String {
         format!("Pub/Sub topic `{}`", topic_of(job))
+    }
+}
+
+impl ReaderLookup for PubsubSender {
+    const READER: &str = "subscription";
+    /// Each lookup uses the project's quota for administrative calls.
+    const LOOKUP_AGE: Duration = Duration::from_secs(60);
+
+    async fn find_readers(&self, topic: &str) -> Option<TopicReaders> {
+        let api = self.lease_api().await.ok()?;
+        let readers = find_readers(&api, topic, &self.ordering).await;
+        // The publish meets the same fault, and deals with it.
+        api.mark_connection_reusable();
+        match readers {
+            Ok(Readers::Unknown) => Some(TopicReaders::Hidden),
+            Ok(Readers::Nobody) => Some(TopicReaders::Nobody),
+            Ok(readers @ Readers::OnlyUnordered) if !self.has_warned_of_order.swap(true, Ordering::Relaxed) => {
+                log_failure!(
+                    warn,
+                    diagnosis!("Pub/Sub topic `{topic}` {}", readers.to_finding(topic).diagnosis)
+                );
+                Some(TopicReaders::Present)
+            }
+            Ok(Readers::OnlyUnordered | Readers::Subscribed) => Some(TopicReaders::Present),
+            Err(error) => (error.cause() == Some(PubsubErrorCause::MissingTopic)).then_some(TopicReaders::NoTopic),
+        }
     }
 }
 

@@ -113,10 +113,7 @@ impl Readers {
             ),
             Self::Nobody => Finding::warning(
                 metadata,
-                diagnosis!("has no subscription, so it acknowledges each message, and nobody gets it").with_remedy(
-                    "subscribe, and replay the events that were sent before. If the topic has a retention, the \
-                     subscription can seek back instead",
-                ),
+                diagnosis!("has no subscription, so it would drop each message").with_remedy("subscribe first"),
             ),
             Self::OnlyUnordered => Finding::warning(
                 metadata,

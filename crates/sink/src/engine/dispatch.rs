@@ -7,10 +7,11 @@ use std::time::{Duration, SystemTime};
 
 use tailpost_clients::backoff::retry_delay;
 use tailpost_clients::tls;
-use tailpost_config::RetryConfig;
 use tailpost_config::syntax::quantity::format_duration;
+use tailpost_config::{ErrorPolicy, RetryConfig};
 use tailpost_core::acks::{Acks, RefusalReport, Seq};
 use tailpost_core::delivery::{DeliveryError, DeliveryErrorKind, RecordFault};
+use tailpost_core::record::Record;
 use tailpost_core::report::error_text::one_line_excerpt;
 use tailpost_core::report::plural::count_of;
 use tailpost_core::report::{Diagnosis, diagnosis, log_failure};
@@ -24,6 +25,7 @@ use super::busy_key::BusyKeyDetector;
 use super::dropped_duplicates::DroppedDuplicates;
 use super::missing_topics::MissingTopics;
 use super::ordering_queues::{DeliveryJob, OrderingQueues, QueuedRecord, RecordsPerKey};
+use super::outage::OutageEvidence;
 use super::pause::TargetPause;
 use super::requeue::requeue_later_records_of_key;
 use super::retried::{RetriedJob, RetriedJobs};
@@ -32,6 +34,8 @@ use super::{ConcurrencyLimit, EngineSettings, TargetClient, retry_limits};
 
 /// If attempts are unlimited, a failing batch is split into single events after this many attempts.
 const BATCH_ATTEMPTS: u32 = 5;
+/// Events that wait for a reader send nothing to the target, so their retries need no long delay.
+const MAX_UNREAD_DELAY: Duration = Duration::from_secs(2);
 
 /// A message to the dispatcher task.
 #[derive(Debug)]
@@ -77,6 +81,8 @@ pub(super) struct Dispatcher<C> {
     dropped: DroppedDuplicates,
     busy_key: BusyKeyDetector,
     missing: MissingTopics,
+    outage: OutageEvidence,
+    on_rejected: ErrorPolicy,
 }
 
 /// The dispatcher must stop, because the sink was dropped or a fatal error was reported.
@@ -103,6 +109,8 @@ impl<C: TargetClient> Dispatcher<C> {
             dropped: DroppedDuplicates::default(),
             busy_key: BusyKeyDetector::default(),
             missing: MissingTopics::default(),
+            outage: OutageEvidence::default(),
+            on_rejected: settings.on_rejected,
         }
     }
 
@@ -173,6 +181,7 @@ impl<C: TargetClient> Dispatcher<C> {
     fn execute_command(&mut self, given: DispatchCommand) {
         let seq = match given {
             DispatchCommand::Item(mut item) => {
+                self.target.note_queued_record(&item.record);
                 item.bytes = self.target.record_size_in_request(&item.record);
                 return self.queues.push(item);
             }
@@ -264,6 +273,7 @@ impl<C: TargetClient> Dispatcher<C> {
                 continue;
             }
             job.attempts += 1;
+            self.outage.begin_attempt(&mut job);
             let attempt = attempt_with_timeout(Arc::clone(&self.target), job, self.retry.attempt_timeout);
             self.under_way.spawn(attempt);
         }
@@ -406,9 +416,25 @@ impl<C: TargetClient> Dispatcher<C> {
             }
             verdict => verdict,
         };
-        if let DeliveryVerdict::Later { why, said, after, how } = verdict {
-            return self.retry_or_give_up(job, why, said, after, how);
-        }
+        // Neither a halt nor a replay passes an event for good, so they need no evidence.
+        let may_be_outage = matches!(verdict, DeliveryVerdict::Later { how, .. } if self.outage.note_failure(&mut job, how))
+            && self.on_rejected != ErrorPolicy::Halt
+            && !job.records().any(Record::is_replay);
+        let verdict = match verdict {
+            DeliveryVerdict::Later {
+                why,
+                said,
+                how: AttemptFailure::RefusedOrBroken,
+                ..
+            } if !may_be_outage || job.items.len() > 1 => {
+                let fault = RecordFault::Refused;
+                DeliveryVerdict::Refused { why, said, fault }
+            }
+            DeliveryVerdict::Later { why, said, after, how } => {
+                return self.retry_or_give_up(job, (why, said), after, how, may_be_outage);
+            }
+            verdict => verdict,
+        };
         self.clear_retry_status(&mut job);
         match verdict {
             DeliveryVerdict::Later { .. } => {}
@@ -419,6 +445,7 @@ impl<C: TargetClient> Dispatcher<C> {
                 }
                 self.pause.reset_backoff();
                 self.missing.forget_topics_of(&job);
+                self.outage.note_accepted(&job);
                 self.status.record_access_success(RequiredAccess::SinkWrite);
                 for item in &job.items {
                     self.withdrawn.remove(&item.seq);
@@ -447,10 +474,10 @@ impl<C: TargetClient> Dispatcher<C> {
     fn retry_or_give_up(
         &mut self,
         mut job: DeliveryJob,
-        why: Diagnosis,
-        said: String,
+        (why, said): (Diagnosis, String),
         after: Option<Duration>,
         how: AttemptFailure,
+        may_be_outage: bool,
     ) {
         self.count_failure(how);
         if matches!(how, AttemptFailure::Overloaded | AttemptFailure::Denied) {
@@ -471,7 +498,7 @@ impl<C: TargetClient> Dispatcher<C> {
         // Retry settings from the file or the event keep their meaning.
         let is_known_missing =
             how == AttemptFailure::Missing && self.missing.has_all_topics_of(&job) && retry == RetryConfig::default();
-        if is_enough || is_known_missing {
+        if (is_enough || is_known_missing) && (is_batch || !may_be_outage) {
             if how == AttemptFailure::Missing && !is_batch {
                 self.missing.remember_topics_of(&job);
             }
@@ -486,12 +513,21 @@ impl<C: TargetClient> Dispatcher<C> {
         job.items
             .iter()
             .for_each(|item| self.acks.report_failed_attempt(item.seq, attempts, &why));
-        let wait = retry_delay(&retry.delays, attempts).max(after.unwrap_or_default());
+        let wait = match retry_delay(&retry.delays, attempts) {
+            delay if how == AttemptFailure::Unread => delay.min(MAX_UNREAD_DELAY),
+            delay => delay.max(after.unwrap_or_default()),
+        };
         self.status.record_retry_delay(wait);
         let events = job.items.len();
         let wait_ms = wait.as_millis();
         self.number += 1;
         let why = match C::remedy_for_failure(how) {
+            _ if is_enough => {
+                diagnosis!("{why}; the target accepts no other event either, so tailpost waits, as in an outage")
+                    .with_remedy(
+                        "check the target. If only this event is at fault, `tailpost give-up` makes it a dead letter",
+                    )
+            }
             Some(advice) => diagnosis!("{why}; {advice}"),
             None => why,
         };

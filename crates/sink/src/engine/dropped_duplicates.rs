@@ -1,7 +1,7 @@
 //! Counts the records that a target dropped as repeats, and warns about those that were not sent before.
 
 use tailpost_core::acks::Acks;
-use tailpost_core::record::{REPLAYED_AT, Record};
+use tailpost_core::record::Record;
 use tailpost_core::report::error_text::one_line_excerpt;
 use tailpost_core::report::log_throttle::LogThrottle;
 use tailpost_core::report::{diagnosis, log_failure};
@@ -19,26 +19,16 @@ impl DroppedDuplicates {
     /// Notes that the target dropped all records of this job.
     pub(super) fn report_job_dropped_as_duplicate(&mut self, job: &DeliveryJob, status: &PipelineStatus, acks: &Acks) {
         status.update_totals(|totals| totals.dropped_repeats += job.items.len() as u64);
-        // A counter can give two events one id, so such a row must stay even if it may have been sent before.
-        let is_counted = |record: &Record| {
-            record
-                .metadata
-                .as_ref()
-                .is_some_and(|metadata| metadata.event_id.parse::<i64>().is_ok())
-        };
-        job.items
-            .iter()
-            .filter(|item| is_counted(&item.record))
-            .for_each(|item| acks.report_dropped_as_duplicate(item.seq));
         // An earlier attempt may have reached the target although it failed.
         if job.attempts > 1 {
             return;
         }
-        let is_replay = |record: &Record| record.headers.iter().any(|header| &*header.name == REPLAYED_AT);
+        // Only another delivery of the same event has the same tag.
+        let is_tagged = |record: &Record| record.metadata.as_ref().is_some_and(|metadata| metadata.has_id_tag());
         for item in job
             .items
             .iter()
-            .filter(|item| !item.may_have_arrived && !is_replay(&item.record))
+            .filter(|item| !item.may_have_arrived && !item.record.is_replay() && !is_tagged(&item.record))
         {
             let record = &item.record;
             if !status.is_first_delivery(record.timestamp_ms) {
@@ -63,7 +53,7 @@ impl DroppedDuplicates {
                 }
                 continue;
             }
-            acks.report_dropped_as_duplicate(item.seq);
+            acks.report_dropped_by_target(item.seq);
             let Some(spared) = self.warnings.suppressed_count_if_may_log("dropped", Instant::now()) else {
                 continue;
             };
@@ -74,9 +64,9 @@ impl DroppedDuplicates {
                      id"
                 )
                 .with_remedy(
-                    "if another pipeline uses the same ids, or a restore or TRUNCATE has set their counter back, set \
-                     a new `id_prefix` of the sink; if the application reuses ids, set `columns.event_id` to a unique \
-                     field or to null; then send the event again with `tailpost replay`"
+                    "if another pipeline uses the same ids, set a new `id_prefix` of the sink; if the application \
+                     reuses ids, set `columns.event_id` to a unique field or to null; then send the event again with \
+                     `tailpost replay`"
                 ),
                 topic = one_line_excerpt(record.topic.as_bytes()),
                 event_id = record

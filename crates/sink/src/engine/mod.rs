@@ -12,6 +12,7 @@ mod dropped_duplicates;
 mod failure_counts;
 mod missing_topics;
 mod ordering_queues;
+mod outage;
 mod pause;
 mod requeue;
 mod retried;
@@ -27,7 +28,7 @@ use std::time::Duration;
 pub use concurrency::ConcurrencyLimit;
 use dispatch::{DispatchCommand, Dispatcher};
 pub use ordering_queues::{BatchLimits, BatchTopics, DeliveryJob, QueuedRecord, RecordsPerKey};
-use tailpost_config::RetryConfig;
+use tailpost_config::{ErrorPolicy, RetryConfig};
 use tailpost_core::acks::{Acks, Seq};
 use tailpost_core::delivery::DeliveryError;
 use tailpost_core::record::Record;
@@ -59,6 +60,9 @@ pub trait TargetClient: Send + Sync + 'static {
             timeout(limit, self.attempt(job)).await.unwrap_or_else(timed_out)
         }
     }
+
+    /// Called once for each record, long before its attempt if earlier records of its key wait.
+    fn note_queued_record(&self, _record: &Record) {}
 
     /// How many of these records of one key, from the first, the client can keep in order within one attempt. Only
     /// called with [`RecordsPerKey::OneOrRun`].
@@ -100,6 +104,7 @@ pub struct EngineSettings {
     /// Maximum number of attempts that run at the same time.
     pub concurrency: ConcurrencyLimit,
     pub retry: RetryConfig,
+    pub on_rejected: ErrorPolicy,
 }
 
 /// A sink whose records the delivery engine sends.

@@ -12,6 +12,7 @@ use tailpost_core::record::{OrderingKey, Record, RetryOverrides};
 use tokio::time::Instant;
 
 use super::failure_counts::FailureCounts;
+use super::outage::AttemptHistory;
 use super::retried::RetriedJob;
 
 /// Fewer events of one key are not worth a request of their own.
@@ -71,6 +72,7 @@ pub struct DeliveryJob {
     /// Number of attempts so far.
     pub(super) attempts: u32,
     pub(super) failures: FailureCounts,
+    pub(super) history: AttemptHistory,
     /// The last failure; set while the job waits for a retry or is being retried.
     pub(super) trouble: Option<RetriedJob>,
 }
@@ -335,6 +337,7 @@ impl OrderingQueues {
             let mut part = DeliveryJob {
                 attempts: job.attempts,
                 failures: job.failures,
+                history: job.history,
                 ..DeliveryJob::default()
             };
             self.add_record_to_job(&mut part, item);

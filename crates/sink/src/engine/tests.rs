@@ -52,6 +52,7 @@ pub(super) fn settings() -> EngineSettings {
         },
         concurrency: ConcurrencyLimit::fixed(2),
         retry: RetryConfig::default(),
+        on_rejected: ErrorPolicy::Halt,
     }
 }
 

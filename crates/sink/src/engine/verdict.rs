@@ -19,6 +19,14 @@ pub enum AttemptVerdicts {
 }
 
 impl AttemptVerdicts {
+    /// The verdict for the record with this index in its job.
+    pub fn of_record(&self, at: usize) -> Option<&DeliveryVerdict> {
+        match self {
+            Self::All(verdict) => Some(verdict),
+            Self::Each(verdicts) => verdicts.get(at),
+        }
+    }
+
     /// For a request of `records` that failed as a whole. If its queue or topic is missing, each record uses up its own
     /// attempts.
     pub fn of_failed_request(verdict: DeliveryVerdict, records: usize) -> Self {
@@ -169,8 +177,12 @@ pub enum AttemptFailure {
     CutByEvent,
     /// The target answered with an error that the event may have caused.
     Answered,
+    /// The target refuses the request for good, with an answer that a broken target gives to every request.
+    RefusedOrBroken,
     /// The target has no stream, queue or topic for the record.
     Missing,
+    /// Nothing was sent, because the target would drop the records for lack of a reader.
+    Unread,
     /// A gateway reports that the target behind it is unavailable.
     Away,
     /// The target cannot take these records now, for example because their queue is full. It may take others.
@@ -186,7 +198,7 @@ pub enum AttemptFailure {
 impl AttemptFailure {
     /// Whether the target has named the event as the cause. Such attempts count towards `retry.max_attempts`.
     pub(super) fn counts_toward_max_attempts(self) -> bool {
-        matches!(self, Self::Answered | Self::Missing)
+        matches!(self, Self::Answered | Self::Missing | Self::RefusedOrBroken)
     }
 
     /// Whether the event has made a healthy target hang or close the connection. Such attempts count only in a row.

@@ -5,7 +5,7 @@ use std::time::Duration;
 use reqwest::Url;
 
 use super::encoding::EncodableParts;
-use super::queue::{self, RequestSizes};
+use super::queue::{self, OnNoReader, RequestSizes};
 use crate::key::{
     ConfigKey, ConfigValueParser, Section, byte_size, constant_section, describe_text_format, keys, validated_text,
 };
@@ -28,7 +28,7 @@ const SIZES: RequestSizes = RequestSizes {
 
 keys! {
     #[derive(Debug, Clone)]
-    pub struct AwsConfig from AwsKeys(service: AwsService, account: Section<Option<String>>, largest: &'static str) {
+    pub struct AwsConfig from AwsKeys(service: AwsService, account: Section<Option<String>>, largest: &'static str, on_no_reader: Section<OnNoReader>) {
         service: AwsService = constant_section(service),
         // The 12-digit account that owns the queues or topics. Always set for SNS.
         account: Option<String> = account,
@@ -43,6 +43,8 @@ keys! {
         max_message_bytes: u64 = byte_size(1024..=1 << 20).with_default(largest),
         // The text before the event's id in a deduplication id.
         id_prefix: String = queue::define_dedup_id_prefix_key(),
+        // SQS keeps a message without a reader, so nothing needs to wait there.
+        on_no_reader: OnNoReader = on_no_reader,
         max_in_flight_per_key: usize = queue::define_max_in_flight_per_key(SIZES),
     }
 }
@@ -67,7 +69,12 @@ pub(super) fn sqs_section() -> Section<SinkConfig> {
         .with_documented_default("the account of the credentials")
         .named("account")
         .with_description("The queues' owner. With it, tailpost does not need `sqs:GetQueueUrl`.");
-    let sqs = AwsKeys::section(AwsService::Sqs, Section::from_key(account), "1MiB");
+    let sqs = AwsKeys::section(
+        AwsService::Sqs,
+        Section::from_key(account),
+        "1MiB",
+        constant_section(OnNoReader::Drop),
+    );
     queue::queue_sink_section(
         sqs.map_to_settings().map(QueueTarget::Aws),
         "queue",
@@ -81,7 +88,13 @@ pub(super) fn sns_section() -> Section<SinkConfig> {
         .required()
         .named("account")
         .with_description("The account that owns the topics.");
-    let sns = AwsKeys::section(AwsService::Sns, Section::from_key(account).map(Some), "256KiB");
+    let on_no_reader = Section::from_key(queue::define_on_no_reader_key().named("on_no_reader"));
+    let sns = AwsKeys::section(
+        AwsService::Sns,
+        Section::from_key(account).map(Some),
+        "256KiB",
+        on_no_reader,
+    );
     queue::queue_sink_section(
         sns.map_to_settings().map(QueueTarget::Aws),
         "topic",

@@ -25,7 +25,7 @@ pub use kafka::{CreateTopics, KafkaConfig, KafkaProducer, OnFenced};
 pub use nats::{NatsConfig, NatsLogin};
 pub use ordering_and_retry::{OrderingConfig, RetryConfig};
 pub use pubsub::PubsubConfig;
-pub use queue::{HostPort, QueueConfig, QueueSendConfig, QueueServers, QueueTarget};
+pub use queue::{HostPort, OnNoReader, QueueConfig, QueueSendConfig, QueueServers, QueueTarget};
 pub use rabbitmq::RabbitmqConfig;
 pub use redis::{RedisConfig, RedisDurability, RedisEntry, RedisSentinel, RedisTopology, RedisTrim, cluster_hash_tag};
 pub use stdout_and_file::FileSinkConfig;

@@ -46,6 +46,7 @@ keys! {
         stream: Option<String> = validated_text(describe_text_format("text", r"^[^\s.*>/\\]+$"), STREAM, is_valid_stream_name).optional(),
         // The text before the event's id in `Nats-Msg-Id`.
         id_prefix: String = queue::define_dedup_id_prefix_key(),
+        on_no_reader: queue::OnNoReader = queue::define_on_no_reader_key(),
         /// The most events of [one ordering key](../connect/queues.md#a-busy-key) that are sent together, in order.
         max_in_flight_per_key: usize = integer(1..=1000).with_default(1000),
         /// Sends a key's events together also to a single server before 2.12.4. Set it only if the stream will never

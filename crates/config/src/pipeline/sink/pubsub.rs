@@ -31,6 +31,7 @@ keys! {
             .with_default(PubsubConfig::GLOBAL_ENDPOINT),
         /// The JSON file of a service account or of a workload identity. It is read for each new token.
         credentials_file: Option<PathBuf> = file_path().optional().with_documented_default("found as Google's clients find it"),
+        on_no_reader: queue::OnNoReader = queue::define_on_no_reader_key(),
         tls: TlsSettings = define_tls_key(),
         connect_timeout: Duration = super::ordering_and_retry::define_connect_timeout_key(),
         memory: ClientCache = client_cache_section(),

@@ -11,7 +11,8 @@ use tailpost_core::client_cache::ClientCache;
 use super::encoding::{EncodableParts, SinkEncoding, encoding_section};
 use super::ordering_and_retry;
 use crate::key::{
-    ConfigKey, ConfigValueParser, Section, describe_text_format, integer, keys, non_empty_text, secret, validated_text,
+    ConfigKey, ConfigValueParser, Section, describe_text_format, integer, keys, keyword_enum, non_empty_text, secret,
+    validated_text,
 };
 use crate::pipeline::connection::tls::define_tls_key;
 use crate::pipeline::template::template_with_metadata_parser;
@@ -200,7 +201,7 @@ pub(super) fn define_dedup_id_prefix_key() -> ConfigKey<String> {
         .or_empty()
         .with_description(
             "A prefix for the id by which the target [deduplicates](../connect/queues.md#duplicates). Set it if another \
-             sink or pipeline sends the same ids to the same place.",
+             sink or pipeline sends the same ids, other than numbers, to the same place.",
         )
 }
 
@@ -323,4 +324,20 @@ fn parse_server_url(text: &str, form: ServerUrlSyntax) -> Option<ServerUrls> {
         password: Some(decoded(url.password().unwrap_or_default())?).filter(|password| !password.is_empty()),
         path,
     })
+}
+
+/// The action for events that the target would drop, because their topic has no reader.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum OnNoReader {
+    Wait,
+    Drop,
+}
+
+pub(super) fn define_on_no_reader_key() -> ConfigKey<OnNoReader> {
+    keyword_enum([("wait", OnNoReader::Wait), ("drop", OnNoReader::Drop)])
+        .with_default("wait")
+        .with_description(
+            "With `drop`, the target may drop the events of a topic [without a \
+             reader](../connect/queues.md#topics-without-a-reader), and they count as delivered.",
+        )
 }

@@ -27,7 +27,7 @@ pub(super) struct ReceiptGate {
 
 impl ReceiptGate {
     pub(super) fn new(notes: Arc<DeliveryNotes>, acks: Acks) -> Self {
-        acks.take_dropped_as_duplicates();
+        acks.take_dropped_by_target();
         Self {
             notes,
             acks,
@@ -111,7 +111,7 @@ impl ReceiptGate {
 
     /// Settles the rows of the records below `low`.
     pub(super) fn settle_rows_before_seq(&mut self, low: Seq) {
-        for seq in self.acks.take_dropped_as_duplicates() {
+        for seq in self.acks.take_dropped_by_target() {
             self.withdraw_acknowledgement(seq, RowOutcome::Duplicate);
         }
         let settled = self.in_flight.partition_point(|(seq, _)| *seq < low);

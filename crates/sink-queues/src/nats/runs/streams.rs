@@ -4,6 +4,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use tailpost_clients::nats::subject_matches;
 use tailpost_core::record::Record;
 use tokio::time::Instant;
 
@@ -153,18 +154,6 @@ impl KnownStreams {
         };
         stream.last_run = now;
     }
-}
-
-fn subject_matches(pattern: &str, subject: &str) -> bool {
-    let mut words = subject.split('.');
-    for expected in pattern.split('.') {
-        match words.next() {
-            Some(_) if expected == ">" => return true,
-            Some(word) if expected == "*" || expected == word => {}
-            _ => return false,
-        }
-    }
-    words.next().is_none()
 }
 
 #[cfg(test)]

@@ -1,0 +1,30 @@
+//! Decides whether a pipeline of `run --once` has delivered every event, because only then the exit code is 0.
+
+use tailpost_core::report::plural::count_of;
+use tailpost_core::report::{Diagnosis, diagnosis};
+use tailpost_core::status::PipelineStatus;
+
+/// For a pipeline that has ended without an error. What the file lets an error policy skip, or an optional sink miss, was
+/// not chosen for delivery.
+pub(super) fn describe_undelivered_events(status: &PipelineStatus, was_stopped: bool) -> Option<Diagnosis> {
+    let ended = status.snapshot();
+    let dead_letters: u64 = ended.dead_lettered.values().sum();
+    let dropped: u64 = status
+        .sink_statuses()
+        .map(|sink| sink.snapshot().totals.dropped_unread)
+        .sum();
+    if was_stopped {
+        Some(diagnosis!("the run was stopped before the end of the log").with_remedy("run it again"))
+    } else if dead_letters > 0 {
+        let text = diagnosis!("the run has stored {}", count_of(dead_letters, "dead letters"));
+        Some(text.with_remedy("`tailpost dlq list` shows the causes, and `tailpost dlq replay` sends the events"))
+    } else if dropped > 0 {
+        Some(diagnosis!(
+            "the target has dropped {} for lack of a reader",
+            count_of(dropped, "events")
+        ))
+    } else {
+        let loss = ended.sinks.into_iter().find(|sink| sink.required && sink.has_failed)?;
+        Some(loss.trouble?.with_remedy("a reload needs a run without --once"))
+    }
+}
