@@ -6,6 +6,7 @@ use super::{
 };
 use crate::support::beds::kept_rows;
 use crate::support::db::over_each;
+use crate::support::relay::COMPARE_INTERVAL;
 use crate::support::{Bed, DEADLINE, Db, EditText, eventually};
 
 fn assert_halt_and_refill(db: Db, shape: Shape) {
@@ -152,6 +153,23 @@ fn rows_of_a_time_as_an_unlogged_table_halt_although_the_pipeline_was_stopped() 
     assert_once_halts(&mut relay, &["the log lacks 2 rows of `public.events`"]);
     run_once_with(&mut relay, "--refill");
     assert_arrived_in_order(&bed, 1..=5);
+}
+
+#[test]
+fn no_event_passes_when_an_unlogged_table_comes_back_while_the_tables_are_listed() {
+    let bed = with_table(Bed::new(Db::Postgres), Shape::Counter);
+    bed.admin().run(&bed.fill("CREATE PUBLICATION <publication> FOR ALL TABLES"));
+    let mut relay = relay_after_two_events(&bed, "").env(COMPARE_INTERVAL, "1");
+    for first in [3, 5, 7, 9] {
+        relay.start_ready();
+        bed.app().run("ALTER TABLE events SET UNLOGGED");
+        write(&bed, first..=first);
+        relay.wait_not_captured(&["unlogged"]);
+        bed.app().run(&format!("ALTER TABLE events SET LOGGED; {}", inserts("events", first + 1..=first + 1)));
+        relay.wait_halted(&["the log lacks 1 row of `public.events`"]);
+        run_once_with(&mut relay, "--refill");
+    }
+    assert_arrived_in_order(&bed, 1..=10);
 }
 
 #[test]

@@ -138,7 +138,9 @@ impl Outbox {
     }
 
     pub(super) fn apply_listing(&mut self, listed: Option<ListedOutbox>) {
-        if let Some(listed) = &listed {
+        // An unlogged table cannot be compared, but its known rows count again when it is back.
+        let is_away = |listed: &&ListedOutbox| !listed.is_logged && listed.comparable.is_err() && listed.id == self.facts.id;
+        if let Some(listed) = listed.as_ref().filter(|listed| !is_away(listed)) {
             let column = listed.comparable.as_ref().ok().map(|table| &table.column);
             let is_other_table = self.facts.id.is_some() && self.facts.id != listed.id;
             let has_other_column = self.facts.column.as_ref() != column;

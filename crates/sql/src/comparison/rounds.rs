@@ -292,12 +292,12 @@ impl Comparison {
         let has_no_round = |name: &&Arc<str>| self.outboxes.get(name).is_none_or(|outbox| outbox.round.is_none());
         let unjudged = self.unjudged.iter().find(|(name, _)| has_no_round(name));
         let urgent = held.clone().or(unjudged.map(|(name, at)| (Arc::clone(name), *at)));
+        let is_outdated = self.schedule.listed_at <= self.schedule.outdated_at;
         // A table may have come back since the listing that says it is outside the log.
         let needs_listing = urgent.as_ref().is_some_and(|(name, at)| {
             let listed = self.outboxes.get(name).and_then(|outbox| outbox.listed.as_ref());
-            self.is_postgres && listed.is_none_or(|listed| !listed.is_logged) && self.schedule.listed_at < *at
+            self.is_postgres && listed.is_none_or(|listed| !listed.is_logged) && (is_outdated || self.schedule.listed_at < *at)
         });
-        let is_outdated = self.schedule.listed_at <= self.schedule.outdated_at;
         let has_work = urgent.is_some() || !self.schedule.due.is_empty();
         // Listings and queries take turns, so that a stream of migrations cannot hold the events back.
         if needs_listing || self.outboxes.has_unlisted || is_outdated && !(has_work && self.schedule.has_just_listed) {
