@@ -24,7 +24,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "Pipeline {{ $labels.pipeline }} is not streaming"
-          description: "The pipeline is still starting, or is retrying after an error. /readyz shows the cause. Events stay in the database's log meanwhile."
+          description: "The pipeline is still starting, or is retrying after an error. /readyz shows the cause. Events stay in the database's log meanwhile, unless TailpostNotCaptured fires too."
       - alert: TailpostDenied
         expr: tailpost_access_denied == 1
         for: 1m

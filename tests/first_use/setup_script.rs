@@ -176,3 +176,34 @@ fn init_takes_a_name_with_a_quote_and_prints_no_escape_character(db: Db) {
         user.bed.app().run(&format!("DELETE FROM {quoted}"));
     }
 }
+
+#[test]
+fn the_script_of_a_message_outbox_creates_the_slot_last_so_that_earlier_events_arrive() {
+    let user = Newcomer::with_tables(Db::Postgres, "SELECT 1");
+    let mut relay = user.set_up(&["--new-outbox", "--topic", "t"]);
+    let script = user.read("setup.sql");
+    let (_, last) = script.split_once("\n-- 4. ").unwrap();
+    assert!(
+        last.contains("max_slot_wal_keep_size") && last.contains("pg_drop_replication_slot"),
+        "{last}"
+    );
+    let slots = "SELECT count(*)::text FROM pg_replication_slots WHERE database = current_database()";
+    // A migration has written in its transaction.
+    user.bed.admin().run(&format!("CREATE TABLE migrated (); -- {last}"));
+    assert_eq!(ask(&user, slots), "0");
+    for _ in 0..2 {
+        user.bed.admin().run(&format!("-- {last}"));
+    }
+    user.bed.app().run("SELECT outbox.emit('Order', '42', 'Placed', '{}')");
+    assert!(
+        !user
+            .init(&["--new-outbox", "--topic", "t"])
+            .stderr
+            .contains("earlier pipeline")
+    );
+    relay.run_once();
+    relay.assert_no_own_warning();
+    assert_eq!(user.records().len(), 1);
+    assert_eq!(relay.command(&["remove"], &["--yes"]).code, 0);
+    assert_eq!(ask(&user, slots), "0");
+}

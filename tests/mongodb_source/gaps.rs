@@ -147,6 +147,28 @@ fn an_operators_refill_ends_although_the_oplog_rolls_over_meanwhile() {
     assert!(has_arrived("1") && has_arrived("2"));
 }
 
+#[test]
+#[ignore = "make test-all"]
+fn a_refill_does_not_go_on_at_the_end_of_an_oplog_that_has_deleted_documents() {
+    let (_server, bed) = small_oplog();
+    let target = Target::new(|_, _| Answer::Status(503));
+    let mut relay = bed.relay(&to_http("earliest", &target, ", ordering: source"));
+    relay.run_once();
+    write(&bed, 1..=1);
+    roll_over(&bed);
+    relay.start_with(&["--refill"]);
+    relay.wait_log("refill started");
+    roll_over(&bed);
+    write(&bed, 2..=2);
+    bed.app()
+        .run(doc! {"delete": "outbox", "deletes": [{"q": {"payload": numbered(2).get("payload")}, "limit": 1}]});
+    target.behave(|_, _| Answer::Status(200));
+    relay.wait_halted(&["the log has expired during the last refill", "--accept-gap"]);
+    relay.start_with(&["--once", "--accept-gap"]);
+    assert_eq!(relay.wait_exit(DEADLINE), 0, "{}", relay.log());
+    assert!(target.requests().iter().any(|request| request.text() == "2"));
+}
+
 /// The server's reply can name a later time than its search has reached.
 #[test]
 #[ignore = "make test-all"]

@@ -2,10 +2,12 @@
 
 use async_trait::async_trait;
 use futures_util::future::BoxFuture;
+use jiff::Timestamp;
 use tailpost_config::SourceConfig;
 use tailpost_core::event::Change;
 use tailpost_core::position::RowIdentity;
 use tailpost_source::backfill_plan::BackfillPlan;
+use tailpost_source::ownership::waiting_rows::OutboxWithRows;
 use tailpost_source::{LogEnd, SourceError, TableError};
 
 use super::log_redirect::BackfillChannels;
@@ -32,6 +34,15 @@ pub trait Rows: Send + Sync {
     /// Says what the next start does with the old rows of each table that is new to the pipeline.
     fn check_existing_rows<'a>(&'a self, check: ExistingRowsCheck<'a>) -> BoxFuture<'a, Result<(), SourceError>>;
 
+    /// Lists the outboxes that have rows or cannot be read, and compares their rows with the time `since`. With
+    /// `awaits_prepared`, it first waits for the prepared transactions, whose rows are already in the binlog.
+    fn survey_outboxes<'a>(
+        &'a self,
+        source: &'a SourceConfig,
+        since: Timestamp,
+        awaits_prepared: bool,
+    ) -> BoxFuture<'a, Result<Vec<OutboxWithRows>, SourceError>>;
+
     fn open_sampler<'a: 'b, 'b>(
         &'b self,
         source: &'a SourceConfig,
@@ -49,6 +60,11 @@ pub trait Snapshot: Send {
 
     /// The number of tables that remain to be read.
     fn table_count(&self) -> usize;
+
+    /// Whether one of these tables is no outbox.
+    fn has_captured_tables(&self) -> bool {
+        false
+    }
 
     fn insert_identifier(&self) -> InsertIdentifier;
 

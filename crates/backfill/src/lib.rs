@@ -15,6 +15,7 @@ pub mod cursor_cipher;
 pub mod inserted;
 pub mod lock_watch;
 pub mod log_redirect;
+mod order_risk;
 pub mod preflight;
 pub mod refill;
 pub mod row_sender;
@@ -27,6 +28,7 @@ use std::time::Duration;
 
 pub use contract::{InsertIdentifier, LockWatch, RowSampler, Rows, Snapshot};
 use log_redirect::{BackfillChannels, BackfillRedirectRequest};
+pub use order_risk::OrderRisk;
 pub use preflight::check_new_tables;
 pub use refill::preflight::{check_halt, check_refill};
 pub use refill::{BeforeHalt, DecidedRefill, GapResponse, respond_to_halt};
@@ -131,7 +133,9 @@ pub(crate) async fn send_rows_then_log_position(
     }
     let refill = diverted.position.refill.clone();
     let refill = refill.and_then(|before| plan.to_refill_plan(before));
-    let plan = refill.as_ref().unwrap_or(plan);
+    let is_by_default = diverted.position.is_by_default;
+    let by_default = is_by_default.then(|| plan.to_default_backfill_plan()).flatten();
+    let plan = refill.as_ref().or(by_default.as_ref()).unwrap_or(plan);
     let is_abandoned = match refill {
         Some(_) => diverted.recovery == RecoveryOverride::AcceptGap,
         None => plan.backfill_settings().is_none() && plan.replay_settings().is_none(),
@@ -153,6 +157,8 @@ pub(crate) async fn send_rows_then_log_position(
     }
     if is_abandoned && refill.is_some() {
         diverted.report_accepted_gap("--accept-gap ends the refill");
+    } else if is_abandoned && is_by_default {
+        tracing::info!("`existing_rows: skip` ends the backfill");
     } else if is_abandoned {
         diverted.fail_unless_gap_accepted(TableError::Abandoned)?;
     } else if !row_sender::send_remaining_rows(rows, plan, diverted, stall_timeout).await? {

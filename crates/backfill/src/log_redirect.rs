@@ -77,6 +77,11 @@ impl BackfillRedirect for BackfillRedirectRequest {
         let old_rows =
             ExistingRowsDecision::new(&self.plan, log.batches.last_sent_position(), recovery, is_past_backfill);
         let mut next = old_rows.next_backfill_scope().cloned().map(Arc::new);
+        let owes_waiting_rows = match log.batches.last_sent_position() {
+            // `--from-slot` begins such a backfill anew.
+            Some(saved) => saved.backfill_position().is_some_and(|rows| rows.is_by_default),
+            None => log.batches.owes_waiting_rows,
+        };
         let position = match old_rows.resumed {
             // The refill includes the rows of a backfill that has begun or is due.
             _ if self.refill.is_some() => {
@@ -94,6 +99,17 @@ impl BackfillRedirect for BackfillRedirectRequest {
             Some(saved) => BackfillPosition {
                 log: start.clone(),
                 ..saved
+            },
+            None if next.is_none() && owes_waiting_rows => BackfillPosition {
+                scope: Some(Arc::new(BackfillScope {
+                    selected: Scope {
+                        outboxes: self.plan.source.selection_patterns().outboxes,
+                        ..Scope::default()
+                    },
+                    earlier: Scope::default(),
+                })),
+                is_by_default: true,
+                ..BackfillPosition::before_first_row(start.clone())
             },
             None if next.is_none() => return false,
             None => BackfillPosition {

@@ -12,7 +12,7 @@ use tailpost_core::report::{Failure, RecoveryAction};
 use tailpost_source::backfill_plan::BackfillPlan;
 use tailpost_source::progress::preparation::note_work;
 use tailpost_source::replay::rows::RowReplay;
-use tailpost_source::{BatchSender, SourceError, TableError};
+use tailpost_source::{BatchSender, RecoveryOverride, SourceError, TableError};
 use tokio::time::{Instant, timeout};
 
 use super::inserted::InsertedRows;
@@ -49,7 +49,7 @@ pub(crate) async fn send_remaining_rows(
         return Ok(false);
     }
     let snapshot = rows.take_snapshot(plan, diverted).await?;
-    let is_sent = send_snapshot(snapshot, plan.replay_settings(), diverted, stall_timeout).await?;
+    let is_sent = send_snapshot(snapshot, plan, diverted, stall_timeout).await?;
     if !is_sent || plan.replay_settings().is_some() {
         return Ok(is_sent);
     }
@@ -72,36 +72,34 @@ pub(crate) async fn send_remaining_rows(
     {
         return Ok(false);
     }
-    match position.min.unwrap_or(0).saturating_sub(rows) {
-        0 => {
-            let left_to_the_log = total.map(|total| total.saturating_sub(rows)).filter(|rest| *rest > 0);
-            tracing::info!(rows, left_to_the_log, "{} complete", position.kind_name());
-        }
-        missing => tracing::warn!(
-            rows,
-            total,
-            "the {} has ended without at least {missing} of the rows that it counted at its start: they were \
-             deleted, changed or moved before a later snapshot reached them, and their events are not published",
-            position.kind_name()
-        ),
-    }
+    let left_to_the_log = total.map(|total| total.saturating_sub(rows)).filter(|rest| *rest > 0);
+    tracing::info!(rows, left_to_the_log, "{} complete", position.kind_name());
     Ok(true)
 }
 
 /// Returns false if the source's stream ended first.
 pub(crate) async fn send_snapshot(
     mut snapshot: Box<dyn Snapshot + '_>,
-    replay: Option<&RowReplay>,
+    plan: &BackfillPlan,
     diverted: &mut BackfillChannels,
     stall_timeout: Duration,
 ) -> Result<bool, SourceError> {
+    let is_accepted = diverted.recovery == RecoveryOverride::AcceptGap;
     let BackfillChannels {
         log, stream, position, ..
     } = diverted;
     let Some(inserted) = collect_inserts_from_log(&mut *snapshot, stream, &position.log).await? else {
         return Ok(false);
     };
-    let sender = RowSender::new(replay, &mut log.batches, position, inserted, stall_timeout);
+    let mut sender = RowSender::new(
+        plan.replay_settings(),
+        &mut log.batches,
+        position,
+        inserted,
+        stall_timeout,
+    );
+    // The log has the DELETE of a captured row, so only an outbox's row is a loss.
+    sender.may_lack_rows = is_accepted || snapshot.has_captured_tables() || plan.may_lose_rows_harmlessly();
     let sending = Box::pin(sender.send_tables_while_watching_locks(snapshot));
     Ok(stream
         .await_while_discarding_batches(sending)
@@ -167,6 +165,8 @@ pub struct RowSender<'a> {
     waiting_bytes: usize,
     /// A batch stays here until it is handed over, also if the sending ends early.
     unsent: Option<LogBatch>,
+    /// Whether rows that have vanished since an earlier snapshot counted them are no reason to halt.
+    may_lack_rows: bool,
 }
 
 impl<'a> RowSender<'a> {
@@ -187,6 +187,7 @@ impl<'a> RowSender<'a> {
             waiting: Vec::new(),
             waiting_bytes: 0,
             unsent: None,
+            may_lack_rows: false,
         }
     }
 
@@ -242,6 +243,7 @@ impl<'a> RowSender<'a> {
             self.unsent = Some(empty_batch(position_from_backfill(self.position)));
             self.send_unless_stalled().await?;
         }
+        self.require_counted_rows(counts.iter().sum())?;
         self.log_progress("started");
         let first = self.position.rows;
         for (table, counted) in counts.into_iter().enumerate() {
@@ -254,16 +256,39 @@ impl<'a> RowSender<'a> {
             };
             self.flush().await?;
             if read != counted {
-                // The cursor has passed the missing rows, so a restart must not simply go on.
-                let rows = counted.abs_diff(read);
-                self.position.unread = Some(rows);
-                self.unsent = Some(empty_batch(position_from_backfill(self.position)));
-                return Err(TableError::Unread { rows }.into());
+                return Err(self.halt_for_unread_rows(counted.abs_diff(read)).into());
             }
         }
+        // Rows that were inserted since the start can have hidden the missing ones.
+        self.require_counted_rows(0)?;
         // This tells the sink that it need not wait to fill a batch.
         self.unsent = Some(empty_batch(position_from_backfill(self.position)));
         Ok(())
+    }
+
+    /// Compares the sent rows and the `remaining` ones with the count of the first snapshot.
+    fn require_counted_rows(&mut self, remaining: u64) -> Result<(), TableError> {
+        let present = self.position.rows + remaining;
+        let Some(min) = self.position.min.filter(|min| *min > present && self.replay.is_none()) else {
+            return Ok(());
+        };
+        self.position.min = Some(self.position.rows + remaining.saturating_sub(self.inserted.count));
+        if !self.may_lack_rows {
+            return Err(self.halt_for_unread_rows(min - present));
+        }
+        tracing::warn!(
+            "the {} goes on without at least {} of the rows that it counted at its start: they were deleted or changed",
+            self.position.kind_name(),
+            min - present
+        );
+        Ok(())
+    }
+
+    /// Saves the number of missing rows, because a restart must not simply go on.
+    fn halt_for_unread_rows(&mut self, rows: u64) -> TableError {
+        self.position.unread = Some(rows);
+        self.unsent = Some(empty_batch(position_from_backfill(self.position)));
+        TableError::Unread { rows }
     }
 
     pub(crate) async fn send_unless_stalled(&mut self) -> Result<(), TableError> {

@@ -18,6 +18,8 @@ pub struct ExistingRowsDecision {
     /// The tables that the pipeline has not selected before; `None` if there are none, or that is not known.
     new_tables: Option<BackfillScope>,
     is_backfill_due: bool,
+    /// Whether the source decides about the outboxes' rows, because neither the file nor a checkpoint does.
+    pub is_left_to_first_start: bool,
 }
 
 impl ExistingRowsDecision {
@@ -43,6 +45,10 @@ impl ExistingRowsDecision {
                 Some(ExistingRows::Skip) => checkpoint.is_none(),
                 None => checkpoint.is_none() || resumed.is_some(),
             },
+            is_left_to_first_start: checkpoint.is_none()
+                && !plan.source.has_start_position()
+                && plan.backfill_settings().is_none()
+                && plan.existing_rows_setting().is_none(),
             new_tables: earlier.map(|earlier| BackfillScope { selected, earlier }),
             resumed,
             plan: Arc::clone(plan),

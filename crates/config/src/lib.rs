@@ -12,6 +12,7 @@
 //! and Debug output never show values from the environment, a secret file, a DSN or `client_conf`.
 
 pub mod alerts;
+pub mod column_names;
 mod document;
 pub mod dsn;
 pub mod environment;
@@ -43,7 +44,7 @@ pub use error::{ConfigError, ConfigErrors, LineAndColumn, Violation};
 pub(crate) use error::{ConfigNote, FileProblem};
 pub use inputs::InputFiles;
 pub use outbox_fields::{
-    ColumnProblem, LayoutOptions, OutboxFields, OutboxTable, Severity, TableFields, UnsuitableColumn,
+    ColumnProblem, LayoutOptions, OutboxFields, OutboxTable, Severity, TableFields, UniqueIndex, UnsuitableColumn,
 };
 pub use pipeline::{
     AuditFieldNames, AwsConfig, AwsIdentity, AwsService, BackfillConfig, BackoffConfig, BatchFormat, ChangeTypeFormat,

@@ -6,6 +6,7 @@
 use std::collections::HashSet;
 use std::str::FromStr;
 
+pub use tailpost_config::column_names::{matches_any_ignoring_affixes, name_contains_any_part};
 use tailpost_config::lowercase_alphanumerics;
 use tailpost_config::pipeline::FieldForm;
 use tailpost_processors::stored_header_values;
@@ -28,12 +29,6 @@ pub enum EventField {
     Timestamp,
     Partition,
 }
-
-/// Words around a column's name that do not change its meaning, as in `event_payload_json`.
-const PREFIXES: &str = "event message msg outbox domainevent integrationevent kafka mq nats amqp ce record \
-    target destination serialized raw json broker rabbit rabbitmq pubsub sns sqs evt notification command \
-    txt nam num ind dat idt";
-const SUFFIXES: &str = "json jsonb text bytes blob base64 utc str string bin binary xml";
 
 impl EventField {
     /// The fields in the order in which they choose their columns.
@@ -251,32 +246,6 @@ fn common_column_prefix(table: &FoundTable) -> Option<&str> {
         .iter()
         .all(|column| column.name.starts_with(prefix) || column.name == "id")
         .then_some(prefix)
-}
-
-/// Whether a name is one of `names`, also with a usual prefix or suffix.
-pub fn matches_any_ignoring_affixes(name: &str, names: &str) -> bool {
-    let name = lowercase_alphanumerics(name);
-    let mut stems = vec![name.as_str()];
-    stems.extend(SUFFIXES.split(' ').filter_map(|suffix| name.strip_suffix(suffix)));
-    stems.into_iter().any(|stem| {
-        let mut prefixes = names.split(' ').filter_map(|listed| stem.strip_suffix(listed));
-        // `target_id` and `record_type` describe another thing than the event.
-        let is_reference = [
-            "targetid",
-            "targettype",
-            "targetname",
-            "recordid",
-            "destinationid",
-            "destinationtype",
-        ]
-        .contains(&stem);
-        prefixes.any(|prefix| prefix.is_empty() || (!is_reference && PREFIXES.split(' ').any(|usual| usual == prefix)))
-    })
-}
-
-pub fn name_contains_any_part(name: &str, parts: &str) -> bool {
-    let name = lowercase_alphanumerics(name);
-    parts.split(' ').any(|part| name.contains(part))
 }
 
 /// The value of one `--column`.

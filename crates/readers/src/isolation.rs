@@ -24,6 +24,7 @@ pub(crate) fn pipeline_without_side_effects(
     pipeline.set_schema_registration(SchemaRegistration::Simulated);
     // Every field is named, so that the compiler asks whether a visit needs a new feature.
     Pipeline {
+        is_deltaforge_file: pipeline.is_deltaforge_file,
         name: pipeline.name,
         tenant: pipeline.tenant,
         labels: pipeline.labels,

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use tailpost_clients::schema_registry::{RegistryError, SchemaFetcher, SchemaRequest};
 use tailpost_config::{ErrorPolicies, ErrorPolicy, Pipeline, ProcessorConfig};
 use tailpost_core::event::ChangeEvent;
@@ -77,6 +78,21 @@ pub struct EventScan {
     pub read_count: u64,
     /// The part of the range that was read, from 0 to 1.
     pub fraction: Option<f64>,
+}
+
+/// Reads the binlog or oplog from its beginning, up to the first selected event.
+pub fn has_log_any_event(pipeline: &Pipeline) -> BoxFuture<'static, Result<bool, SourceError>> {
+    let mut reader = pipeline_without_side_effects(pipeline.clone(), COMMAND, &TemporaryReaderStart::GivenStart);
+    reader.source.set_start_to_earliest();
+    let mut source = DirectSource::start(&reader, COMMAND, SourcePlan::whole_log_from(None), ReadUntil::LogEnd);
+    Box::pin(async move {
+        while let Some(batch) = source.next_batch().await? {
+            if !batch.events.is_empty() {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    })
 }
 
 impl EventScan {

@@ -178,9 +178,15 @@ async fn open_and_read_stream(
     if !log.is_start_position_known() {
         log.source_status.set_starting();
     }
-    let beginning = identity.load_start_position(&MongodbSource::new(config), log).await?;
+    let beginning = identity.load_start_position(log).await?;
     let facts = &ServerFacts::query(server, config).await?;
     let plan = Box::pin(OplogStart { server, config, facts }.plan(identity, &beginning, options.recovery)).await?;
+    if let Some(point) = plan.start_point(config.start, facts) {
+        log.batches.owes_waiting_rows = identity
+            .judge_first_start(&point, plan.approved.recovery)
+            .await?
+            .is_some();
+    }
     if let Some(notice) = plan
         .describe_missing_checkpoint(config.start)
         .filter(|_| !identity.is_temporary_reader())

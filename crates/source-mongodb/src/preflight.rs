@@ -101,6 +101,9 @@ async fn run_checks(
                 plan.describe_missing_checkpoint(config.start)
                     .map(|text| Finding::warning("first start", text)),
             );
+            if let Some(point) = plan.start_point(config.start, facts) {
+                findings.extend(identity.check_first_start(&point).await);
+            }
         }
         Err(error) => {
             let rows = MongodbSource::new(config);

@@ -7,6 +7,8 @@ use jiff::Timestamp;
 use tailpost_config::{MongodbSourceConfig, MongodbStart};
 use tailpost_core::position::{ClusterTime, LogPosition, MongodbIdentity, MongodbPosition, Position};
 use tailpost_core::report::{Diagnosis, Failure};
+use tailpost_source::discovery::FirstStart;
+use tailpost_source::ownership::waiting_rows::StartPoint;
 use tailpost_source::ownership::{ApprovedStart, EarlierRun, START_OF_OTHER_SERVER, judge_earlier_runs};
 use tailpost_source::{
     PipelineIdentity, PositionOrTraces, RecoveryOverride, SourceError, checkpoint_to_source_position,
@@ -39,6 +41,21 @@ pub(crate) struct StartPlan {
 }
 
 impl StartPlan {
+    /// `None` unless this is a first start without a stated position.
+    pub(crate) fn start_point(&self, start: MongodbStart, facts: &ServerFacts) -> Option<StartPoint> {
+        let end = FirstStart::AtClusterTime(facts.topology.end);
+        let oldest = Some(self.position.time).filter(|time| *time > WHOLE_OPLOG);
+        match start {
+            _ if !self.is_first || self.gap.is_some() => None,
+            MongodbStart::At(_) => None,
+            MongodbStart::Latest => Some(StartPoint::LogEnd(end)),
+            MongodbStart::Earliest => Some(StartPoint::OldestLog {
+                begins: oldest.and_then(|time| Timestamp::from_microsecond(time.epoch_micros()).ok()),
+                end,
+            }),
+        }
+    }
+
     /// The oplog keeps no trace of its readers, so only the operator can know whether the pipeline has run before.
     pub(crate) fn describe_missing_checkpoint(&self, start: MongodbStart) -> Option<String> {
         if let Some((_, place)) = &self.continued {

@@ -22,6 +22,8 @@ use super::connection::managed;
 #[derive(Debug, thiserror::Error, Failure)]
 #[recovery(self.fault().action)]
 pub enum MysqlError {
+    #[error("{}", .0.cause())]
+    UnfitOutbox(Diagnosis),
     #[error(transparent)]
     Client(#[from] MysqlClientError),
     #[error("the server is read-only (read_only or innodb_read_only is on), like a replica that has not been promoted")]
@@ -378,6 +380,7 @@ impl DatabaseError for MysqlError {
             | Self::BinlogInEngine { .. }
             | Self::BinlogFormat { .. }
             | Self::RowImage { .. }
+            | Self::UnfitOutbox(_)
             | Self::LockDenied { .. }
             | Self::DuplicateServerId { .. }
             | Self::Galera { .. } => Fault::HALT.of_setup(),

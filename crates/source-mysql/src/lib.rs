@@ -26,6 +26,7 @@ use assemble::{AssemblerOptions, BinlogAssembler};
 use connection::server::Flavor;
 pub use error::MysqlError;
 use monitor::MysqlMonitor;
+use start::given_position::describe_start_point;
 use start::ownership::{ApprovedBinlogStart, BinlogOwnershipCheck};
 use start::session::MysqlConnection;
 use stream::semi_sync::SemiSyncWaitPoint;
@@ -211,8 +212,7 @@ impl BinlogReader {
             endpoint: &locked.endpoint,
         };
         let admitting = async {
-            let rows = MysqlSource::new(&self.config).into_rows();
-            let beginning = identity.load_start_position(&rows, log).await?;
+            let beginning = identity.load_start_position(log).await?;
             let admission = ownership_check
                 .check_pipeline_may_start(beginning.from.as_ref(), beginning.traces.found, recovery)
                 .await?;
@@ -262,7 +262,20 @@ impl BinlogReader {
         ))
         .await?;
         connection.gap = connection.gap.or(skipped);
+        if let Some(refusal) = connection.comparison.refusal.take()
+            && !options.again
+            && !identity.is_temporary_reader()
+        {
+            return Err(MysqlError::UnfitOutbox(refusal).into());
+        }
         if from.is_none() && connection.gap.is_none() && !identity.is_temporary_reader() {
+            let judging = async {
+                match describe_start_point(&connection.endpoint, &self.config.start, &connection.facts).await? {
+                    Some(point) => identity.judge_first_start(&point, recovery).await,
+                    None => Ok(None),
+                }
+            };
+            log.batches.owes_waiting_rows = connection.held.keep_alive_during(Box::pin(judging)).await??.is_some();
             let notice = start::ownership::first_start_notice(
                 identity,
                 &connection.endpoint,

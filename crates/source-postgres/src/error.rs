@@ -8,7 +8,7 @@ use tailpost_clients::hosting::DatabaseHosting;
 use tailpost_clients::postgres::{PostgresClientError, PostgresServerError};
 use tailpost_clients::tls::{TlsSetupError, is_tls_protocol_error};
 use tailpost_core::position::{Lsn, PostgresPosition};
-use tailpost_core::report::{Failure, RecoveryAction};
+use tailpost_core::report::{Diagnosis, Failure, RecoveryAction};
 use tailpost_source::OwnershipError;
 use tailpost_source::error::{DatabaseError, Fault, GapKind, REUSED_IDS, Remedies};
 use tailpost_source::table_coverage::renamed_outboxes::RowInRenamedOutbox;
@@ -278,6 +278,14 @@ pub enum PostgresError {
     #[error("`start` is {start}, but the server's log ends at {end}, so all new events up to there would be skipped")]
     #[remedy("remove `start` from the pipeline file, or set a position of this server")]
     StartTooLate { start: Lsn, end: Lsn },
+    #[error("`start: latest` would skip the events in slot `{slot}`, which is older than its publication")]
+    #[remedy("to skip them, write `start: {{lsn: '{end}'}}` instead")]
+    LatestSkipsSlot { slot: String, end: Lsn },
+    #[error("{}", .0.cause())]
+    UnfitOutbox(Diagnosis),
+    #[error("a message has the prefix `{prefix}`, which differs from the selected `{selected}` only in case")]
+    #[remedy("{}", self.remedies())]
+    PrefixCase { prefix: String, selected: String },
     #[error(
         "replication slot `{slot}` does not exist on the standby at {address}: waiting for a primary among the DSN's servers"
     )]
@@ -435,6 +443,10 @@ impl DatabaseError for PostgresError {
                 ..Fault::gap(GapKind::OtherLog)
             },
             Self::RenamedOutbox(_) => RowInRenamedOutbox::FAULT,
+            Self::PrefixCase { .. } => Fault {
+                has_whole_remedy: true,
+                ..Fault::HALT
+            },
             Self::SharedSession { .. }
             | Self::Version { .. }
             | Self::WalLevel { .. }
@@ -456,6 +468,8 @@ impl DatabaseError for PostgresError {
             | Self::TooLargeToCopy { .. }
             | Self::StartTooEarly { .. }
             | Self::StartTooLate { .. }
+            | Self::LatestSkipsSlot { .. }
+            | Self::UnfitOutbox(_)
             | Self::Wire(_)
             | Self::Decode { .. }
             | Self::Row { .. } => Fault::HALT,
@@ -476,6 +490,9 @@ impl DatabaseError for PostgresError {
                      rows: then give --refill instead"
                 )),
             Self::RenamedOutbox(error) => error.remedies(),
+            Self::PrefixCase { prefix, .. } => remedies
+                .with_advice(format!("add `{prefix}` to `outbox.prefixes`"))
+                .with_accept_gap("if such messages are no events, start once with --accept-gap to skip them"),
             Self::SlotLost { slot, .. } => remedies
                 .with_advice(format!(
                     "if the DSN or `slot` was changed, change it back. If slot `{slot}_replay` exists, run SELECT \

@@ -25,6 +25,7 @@ mod stream;
 mod table_access;
 #[cfg(test)]
 mod tests;
+mod unique_indexes;
 
 use std::sync::Arc;
 
@@ -41,7 +42,9 @@ use tailpost_config as config;
 use tailpost_core::position::Position;
 use tailpost_source::select::ChangeSelector;
 use tailpost_source::table_coverage::renamed_outboxes::RenamedRowPolicy;
-use tailpost_source::{LogChannel, PipelineIdentity, SourceError, SourceOptions, TableCoverageReport};
+use tailpost_source::{
+    LogChannel, PipelineIdentity, RecoveryOverride, SourceError, SourceOptions, TableCoverageReport,
+};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
@@ -85,6 +88,7 @@ impl SlotReader {
             left_out,
             is_against_start,
             facts,
+            ..
         } = start;
         tracing::info!(
             server = starter.endpoint.address(),
@@ -146,6 +150,8 @@ impl SlotReader {
         let mut assembler = PgoutputAssembler::new(&database, selector.with_earlier_patterns(&left_out), position)
             .with_database_facts(facts);
         assembler.renamed_row_policy = RenamedRowPolicy::new(&self.identity, is_diverted);
+        assembler.mistakes.halts_at_other_case =
+            !self.identity.is_temporary_reader() && !is_diverted && recovery != RecoveryOverride::AcceptGap;
         assembler.catch_up = self.report.dev_catch_up().filter(|_| !is_diverted);
         let stream = WalStream::new(link, assembler, lookups, state, self.config.max_message_bytes);
         let stream = stream.with_warning_for_events_before(is_against_start.then_some(log_end));

@@ -70,6 +70,33 @@ impl BackfillPlan {
         })
     }
 
+    /// The plan for the waiting rows of a first start; `None` if the pipeline file has decided about them.
+    pub fn to_default_backfill_plan(&self) -> Option<Self> {
+        let BackfillPurpose::Pipeline(pipeline) = &self.purpose else {
+            return None;
+        };
+        (pipeline.backfill.is_none() && pipeline.existing_rows.is_none()).then(|| Self {
+            source: self.source.clone(),
+            purpose: BackfillPurpose::Pipeline(Box::new(Pipeline {
+                backfill: Some(BackfillConfig::default()),
+                ..Pipeline::clone(pipeline)
+            })),
+        })
+    }
+
+    /// Whether delivered rows can vanish from the wanted ones: a refill wants such rows, and a mark can come before the
+    /// checkpoint.
+    pub fn may_lose_rows_harmlessly(&self) -> bool {
+        let BackfillPurpose::Pipeline(pipeline) = &self.purpose else {
+            return true;
+        };
+        pipeline.marks.is_some()
+            && pipeline
+                .backfill
+                .as_ref()
+                .is_some_and(BackfillConfig::has_limiting_condition)
+    }
+
     /// A checksum of the settings that choose the rows.
     pub fn row_selection_settings_checksum(&self) -> Option<u32> {
         self.backfill_settings().map(checksum_of_row_selection)

@@ -157,6 +157,12 @@ impl ChangeSelector {
         self.prefixes.iter().any(|pattern| pattern.matches(prefix))
     }
 
+    /// The pattern that would select a foreign prefix if it ignored the case.
+    pub fn pattern_in_other_case(&self, prefix: &str) -> Option<&PrefixPattern> {
+        let pattern = self.prefixes.iter().find(|pattern| pattern.matches_in_any_case(prefix));
+        pattern.filter(|_| !self.selects_prefix(prefix))
+    }
+
     /// The pattern that a foreign prefix was probably meant to match.
     pub fn nearly_matching_pattern(&self, prefix: &str) -> Option<&PrefixPattern> {
         self.prefixes

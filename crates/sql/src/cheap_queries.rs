@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use tailpost_backfill::sample::{RowChoice, WantedRows};
 use tailpost_core::report::ACCOUNT;
+use tailpost_core::report::plural::count_of;
 use tailpost_source::{SourceError, SqlDialect};
 
 use super::{ColumnUse, PlannedSort, QueryRow, SqlConnection, TableDescription, join_with_and};
@@ -11,7 +12,7 @@ use super::{ColumnUse, PlannedSort, QueryRow, SqlConnection, TableDescription, j
 const QUERY_TIME_LIMIT: Duration = Duration::from_secs(3);
 /// A table with this many rows is not sorted without an index.
 const MAX_SORTED: u64 = 10_000;
-const MAX_COUNTED: u64 = 100_000;
+pub(crate) const MAX_COUNTED: u64 = 100_000;
 /// The number of pages that are read at the end of a PostgreSQL table.
 const LAST_PAGES: u64 = 128;
 impl dyn SqlConnection {
@@ -83,9 +84,8 @@ impl dyn SqlConnection {
 
     /// The number of rows in words, such as "about 20 rows". `None` if the table is empty, or nothing is known.
     pub(crate) async fn describe_row_count(&mut self, table: &TableDescription) -> Option<String> {
-        let (precision, rows) = match (self.count_rows_up_to(table, "TRUE", MAX_COUNTED).await, table.dialect) {
-            (Ok(MAX_COUNTED), _) => ("at least ", MAX_COUNTED),
-            (Ok(rows), _) => ("", rows),
+        match (self.count_rows_up_to(table, "TRUE", MAX_COUNTED).await, table.dialect) {
+            (Ok(rows), _) => describe_count(rows),
             // The statistics need no right on the table.
             (Err(_), SqlDialect::Postgres) => {
                 let names = table.partitions.iter().map(String::as_str).chain([&*table.name]);
@@ -93,12 +93,18 @@ impl dyn SqlConnection {
                     "SELECT sum(n_live_tup) FROM pg_stat_user_tables WHERE schemaname || '.' || relname IN ({})",
                     Vec::from_iter(names.map(|name| table.dialect.quote_literal(name))).join(", ")
                 );
-                ("about ", self.query_number(table, &estimate).await.ok()?)
+                let rows = self.query_number(table, &estimate).await.ok()?;
+                (rows > 0).then(|| format!("about {}", count_of(rows, "rows")))
             }
-            (Err(_), SqlDialect::Mysql) => return None,
-        };
-        (rows > 0).then(|| format!("{precision}{rows} {}", if rows == 1 { "row" } else { "rows" }))
+            (Err(_), SqlDialect::Mysql) => None,
+        }
     }
+}
+
+/// A count that stops at [`MAX_COUNTED`], in words; `None` for no rows.
+pub(crate) fn describe_count(rows: u64) -> Option<String> {
+    let precision = if rows == MAX_COUNTED { "at least " } else { "" };
+    (rows > 0).then(|| format!("{precision}{}", count_of(rows, "rows")))
 }
 
 impl TableDescription {

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
+use jiff::Timestamp;
 use tailpost_backfill::log_redirect::BackfillChannels;
 use tailpost_backfill::preflight::ExistingRowsCheck;
 use tailpost_backfill::refill::survey::{PipelinePast, RefillOutlook, RefillSurvey};
@@ -10,10 +11,10 @@ use tailpost_backfill::{RowSampler, Rows, Snapshot};
 use tailpost_config::SourceConfig;
 use tailpost_source::SourceError;
 use tailpost_source::backfill_plan::BackfillPlan;
-use tailpost_source::ownership::UnsentRows;
+use tailpost_source::ownership::waiting_rows::OutboxWithRows;
 
-use super::backfill::preflight;
 use super::backfill::snapshot::SqlSnapshot;
+use super::backfill::{preflight, waiting_rows};
 use super::sample::SqlRowSampler;
 use super::{SqlDatabase, refill};
 
@@ -44,6 +45,17 @@ impl Rows for SqlRows {
         Box::pin(async move { preflight::check_existing_rows(self.0.connect_to_tables().await?, check).await })
     }
 
+    fn survey_outboxes<'a>(
+        &'a self,
+        source: &'a SourceConfig,
+        since: Timestamp,
+        awaits_prepared: bool,
+    ) -> BoxFuture<'a, Result<Vec<OutboxWithRows>, SourceError>> {
+        Box::pin(async move {
+            waiting_rows::survey_outboxes(self.0.connect_to_tables().await?, source, since, awaits_prepared).await
+        })
+    }
+
     fn open_sampler<'a: 'b, 'b>(
         &'b self,
         source: &'a SourceConfig,
@@ -52,11 +64,5 @@ impl Rows for SqlRows {
             let connection = self.0.connect_to_tables().await?;
             Ok(Box::new(SqlRowSampler::new(connection, source).await?) as _)
         })
-    }
-}
-
-impl UnsentRows for SqlRows {
-    fn count_unsent_rows(&self, tell: fn(String, String)) -> BoxFuture<'_, Result<(), SourceError>> {
-        Box::pin(async move { preflight::count_unsent_rows(self.0.connect_to_tables().await?, tell).await })
     }
 }

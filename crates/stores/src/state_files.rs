@@ -41,11 +41,13 @@ pub enum StateFileKind {
     GivenUp,
     /// The registry's ids of the schemas that the pipeline has encoded by.
     SchemaIds,
+    /// The name of the slot whose first start may still owe the waiting rows.
+    FirstStart,
 }
 
 impl StateFileKind {
     pub(crate) const CHECKPOINTS: [Self; 3] = [Self::Checkpoint, Self::CheckpointCopy, Self::MovedCheckpoint];
-    pub(crate) const ONE_LINE_FILES: [Self; 9] = [
+    pub(crate) const ONE_LINE_FILES: [Self; 10] = [
         Self::FlagsRemoved,
         Self::FlagsRemovedInService,
         Self::StoodBy,
@@ -55,6 +57,7 @@ impl StateFileKind {
         Self::PipelineFile,
         Self::GivenUp,
         Self::SchemaIds,
+        Self::FirstStart,
     ];
 
     fn suffix(self) -> &'static str {
@@ -76,6 +79,7 @@ impl StateFileKind {
             Self::PipelineFile => "origin",
             Self::GivenUp => "given-up",
             Self::SchemaIds => "schema-ids",
+            Self::FirstStart => "first-start",
         }
     }
 

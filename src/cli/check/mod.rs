@@ -29,6 +29,7 @@ use tokio::time::timeout;
 
 use self::report::CheckReport;
 use self::row_dry_run::{ExampleRecord, SampleRowDryRun};
+use super::shared::first_start::judge_first_start;
 use super::shared::group_options::{self, GroupArguments};
 use super::shared::new_file::DRAFT_LINE;
 use super::shared::pipeline_choice::PipelineListArguments;
@@ -73,7 +74,7 @@ pub(super) fn run(arguments: &CheckArguments) -> ExitCode {
             state_dir: arguments.pipelines.state_dir().to_owned(),
             neighbours: Arc::clone(&neighbours),
         };
-        let identity = PipelineIdentity::for_check(traces, file.path.clone());
+        let identity = PipelineIdentity::for_check(traces, file.path.clone()).with_first_start_judge(judge_first_start);
         let (mut findings, examples) = runtime.block_on(collect_findings(
             &file.pipeline,
             &identity,

@@ -16,6 +16,8 @@ use crate::cli::{BAD_CONFIG, FAILURE};
 pub(super) enum InitError {
     #[error("{}", .0.cause())]
     Usage(Diagnosis),
+    #[error("{}", .0.cause())]
+    UnfitOutbox(Diagnosis),
     #[error("the DSN is invalid: {}", .0.iter().map(ToString::to_string).collect::<Vec<_>>().join("; "))]
     Dsn(Vec<DsnError>),
     #[error(transparent)]
@@ -69,6 +71,7 @@ impl InitError {
             Self::Source(_)
             | Self::Unanswered { .. }
             | Self::Hidden
+            | Self::UnfitOutbox(_)
             | Self::NoDocuments { .. }
             | Self::NoVisibleOutbox
             | Self::UnansweredWithoutRows(_)

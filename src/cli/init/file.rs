@@ -6,7 +6,7 @@ use std::path::Path;
 use tailpost_config as config;
 use tailpost_config::{OutboxTable, Pipeline, Severity};
 use tailpost_convert::yaml::{YamlMapping, YamlNode};
-use tailpost_core::report::diagnosis;
+use tailpost_core::report::{Diagnosis, diagnosis};
 use tailpost_core::row::NameCase;
 use tailpost_learn::field::ColumnChoice;
 use tailpost_learn::placeholder::{format_placeholder, text_node_with_dollars_escaped};
@@ -34,6 +34,8 @@ pub(super) struct PipelineFileDraft {
     pub(super) dsn: SecretVariable,
     pub(super) source: DiscoveredSourceSettings,
     pub(super) switch: PollerSwitch,
+    /// Whether the table has rows that the user has not told to skip. A position in `start` would skip them.
+    pub(super) has_undecided_rows: bool,
     pub(super) processor: ProcessorPlan,
     pub(super) target: SinkTarget,
     /// The constants of the poller's records that may be secrets.
@@ -83,20 +85,25 @@ impl PipelineFileDraft {
         );
     }
 
-    /// Refuses a template that names a column which the table lacks.
-    pub(super) fn compare_with_table(pipeline: &Pipeline, table: &FoundTable) -> Result<(), InitError> {
-        let problems = pipeline.source.outbox_fields().column_problems(OutboxTable {
-            schema: &table.schema,
-            name: &table.name,
-            name_case: NameCase::Sensitive,
-            columns: &Vec::from_iter(table.columns.iter().map(|column| column.name.clone())),
+    /// Refuses a template that names a column which the table lacks, and an index with which no start is possible. Returns
+    /// the warnings about the other unique indexes.
+    pub(super) fn compare_with_table(pipeline: &Pipeline, table: &FoundTable) -> Result<Vec<Diagnosis>, InitError> {
+        let columns = Vec::from_iter(table.columns.iter().map(|column| column.name.clone()));
+        let outbox = OutboxTable {
             unlogged: &table.unlogged_columns,
-            unsuitable: &[],
+            ..OutboxTable::with_columns(NameCase::Sensitive, &table.schema, &table.name, &columns)
+        };
+        let fields = pipeline.source.outbox_fields();
+        let mut problems = fields.column_problems(outbox).into_iter();
+        if let Some(failure) = problems.find(|problem| problem.severity == Severity::FailsCheck) {
+            return Err(InitError::Usage(failure.text));
+        }
+        let of_indexes = fields.unique_index_problems(outbox, &table.unique_indexes).into_iter();
+        let texts = of_indexes.map(|problem| match problem.severity {
+            Severity::RefusesStart => Err(InitError::UnfitOutbox(problem.text)),
+            _ => Ok(problem.text),
         });
-        let failure = problems
-            .into_iter()
-            .find(|problem| problem.severity == Severity::FailsCheck);
-        failure.map_or(Ok(()), |problem| Err(InitError::Usage(problem.text)))
+        texts.collect()
     }
 
     /// Returns the file's text, and the pipeline that `tailpost run` would read from it.
@@ -208,11 +215,11 @@ impl PipelineFileDraft {
                 YamlNode::Mapping(backfill),
                 "the first start also sends these present rows",
             );
-        } else if let Some(position) = start_position_yaml(&self.source.start) {
+        } else if let Some(position) = start_position_yaml(&self.source.start).filter(|_| !self.has_undecided_rows) {
             config.set(
                 "start",
                 YamlNode::Mapping(position),
-                "fits only this server, whose log ended here; on another, write `start: latest`",
+                "fits only this server, whose log ended here; on another, run `init` again",
             );
         }
         let patterns = YamlNode::Texts(vec![self.source.pattern.replace('$', "$$")]);

@@ -185,6 +185,7 @@ async fn generate_pipeline_file_and_sql(arguments: &InitArguments) -> Result<Exi
         ),
         source,
         switch: PollerSwitch::as_given(arguments.backfill.as_deref()),
+        has_undecided_rows: false,
         processor,
         name,
         target,
@@ -221,6 +222,7 @@ async fn generate_pipeline_file_and_sql(arguments: &InitArguments) -> Result<Exi
             &mut dialogue,
         )
         .await?;
+        draft.has_undecided_rows = table.has_samples() && arguments.backfill.is_none();
     }
     if arguments.marks && draft.switch.marks.is_none() {
         dialogue.add_warning(
@@ -230,7 +232,9 @@ async fn generate_pipeline_file_and_sql(arguments: &InitArguments) -> Result<Exi
     }
     let (text, pipeline) = draft.render_and_validate()?;
     if let OutboxPlan::Table(table) = &outbox {
-        PipelineFileDraft::compare_with_table(&pipeline, table)?;
+        for warning in PipelineFileDraft::compare_with_table(&pipeline, table)? {
+            dialogue.add_warning(diagnosis!("The {warning}").line() + ".");
+        }
     }
     let rows = match (evidence, &outbox) {
         (Some(evidence), _) => evidence.sample.rows,

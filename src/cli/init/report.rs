@@ -102,7 +102,7 @@ pub(super) fn print_next_steps(draft: &PipelineFileDraft, setup: &ServerSetup, o
         complain!("Records go to {}.", blank_out_control_chars(&topics));
     }
     if matches!(draft.source.start, FirstStart::NewSlot) {
-        complain!("The first start creates a slot, which keeps the server's log until you drop it.");
+        complain!("The pipeline's slot keeps the server's log until you drop it.");
     }
     let file = output.map(|path| quote_for_shell(&path.to_string_lossy()));
     complain!(

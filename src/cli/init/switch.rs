@@ -116,8 +116,8 @@ impl PollerSwitch {
             }
         } else if switch.has_poller && !allows_backfill {
             dialogue.add_warning(format!(
-                "The rows that wait for your poller are not sent, because {BACKFILL_NEEDS}. So the poller must send them. Confirm \
-                 that with --backfill none."
+                "The rows that wait for your poller cannot be sent, because {BACKFILL_NEEDS}. So the poller must send them. \
+                 Confirm that with --backfill none."
             ));
         } else {
             match search.choose_condition().await {
@@ -131,7 +131,7 @@ impl PollerSwitch {
                 None if table.has_samples() || switch.has_poller => {
                     warn_of_unknown_waiting_rows(&marks, table, dialogue)
                 }
-                None => dialogue.add_note("Rows from before the first start are not sent. --backfill sends them."),
+                None => {}
             }
         }
         if wants_marks && table.allows_backfill {
@@ -167,7 +167,7 @@ impl PollerSwitch {
                 steps.extend((backfill.is_some() || has_poller).then(|| STOP_FIRST.to_owned()));
                 steps.push(run("continues the earlier pipeline, and sends no present rows"));
             }
-            (None, false) => steps.push(run("write events once it logs `streaming`")),
+            (None, false) => steps.push(run("relays the events")),
             (None, true) => {
                 steps.extend((!matches!(start, FirstStart::NewSlot)).then(|| WRITE_AGAIN.to_owned()));
                 steps.extend([run("wait until it logs `streaming`"), STOP_LATER.to_owned()]);
@@ -200,7 +200,8 @@ fn warn_of_unknown_waiting_rows(marks: &SentMarks<'_>, table: &FoundTable, dialo
         "If your poller deletes sent rows, add --backfill true. If it keeps a position, add for example --backfill 'id > 123'."
     };
     dialogue.add_warning(format!(
-        "The present rows are not sent, because nothing shows which of them wait.{by_mark} {others} Else add --backfill none."
+        "The first start sends all present rows or refuses, because nothing shows which of them wait.{by_mark} {others} To \
+         skip them, add --backfill none."
     ));
 }
 

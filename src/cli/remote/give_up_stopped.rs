@@ -18,6 +18,7 @@ use tailpost_stores::leftovers::has_pipeline_used_state_folder;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
+use crate::cli::shared::first_start::judge_first_start;
 use crate::cli::shared::signals::stop_on_signals;
 
 const STATE_POLL: Duration = Duration::from_millis(50);
@@ -90,6 +91,7 @@ pub(super) async fn run_pipeline_to_give_up_event(
         flag: None,
         recovery: RecoveryOverride::Nothing,
         neighbours: [].into(),
+        judge_first_start,
         read_ahead: ReadAhead::default(),
     };
     tokio::select! {

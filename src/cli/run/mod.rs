@@ -34,6 +34,7 @@ use super::shared::group_options::{self, GroupArguments};
 use super::shared::option_values::parse_token;
 use super::shared::pipeline_choice::PipelineListArguments;
 use super::shared::signals::stop_on_signals;
+use crate::cli::shared::first_start::judge_first_start;
 
 #[derive(Debug, Args)]
 pub(super) struct RunArguments {
@@ -138,6 +139,7 @@ impl RunArguments {
             flag,
             recovery: flag.into(),
             neighbours: [].into(),
+            judge_first_start,
         }
     }
 }

@@ -2,6 +2,7 @@
 
 pub(super) mod coverage_gaps;
 pub(super) mod event_selection;
+pub(super) mod first_start;
 pub(super) mod group_options;
 mod image_folders;
 pub(super) mod new_file;

@@ -1,5 +1,6 @@
 //! What people do to a pipeline never skips an event in silence. `chaos::people` plays such deeds at random.
 
+mod first_start;
 mod flags;
 mod lost_checkpoint;
 mod ownership;
@@ -8,6 +9,7 @@ mod remedies;
 mod renamed_outbox;
 mod restored_log;
 mod selection;
+mod unique_indexes;
 
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;

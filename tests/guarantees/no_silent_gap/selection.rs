@@ -1,58 +1,49 @@
-//! A pipeline file that selects more than its checkpoint goes on. One that selects less says so until it is confirmed.
+//! A pipeline file that selects more than its checkpoint goes on. One that selects less halts at the first such event.
 
 use super::{IN_KAFKA, assert_arrived, assert_halts, bed_with_more_outboxes, deliver, run_once_with, selecting, write};
-use crate::support::cli::tailpost;
 use crate::support::faults::remedy;
-use crate::support::relay::Relay;
-use crate::support::{Bed, DEADLINE, Db, Event, eventually, over_each, reaches};
+use crate::support::{Bed, Db, Event, over_each};
 
 const LESS: &str = "was removed from the pipeline file";
+const NO_LONGER: &str = "which the pipeline file no longer selects";
 
-fn has_alert(relay: &Relay) -> bool {
-    tailpost(["alert", "check", "--http", &relay.http()])
-        .stdout
-        .contains("left_out")
-}
-
-over_each!(removing_an_outbox_from_the_config_counts_its_skipped_events_and_alerts_until_confirmed:
+over_each!(removing_an_outbox_from_the_config_halts_at_its_first_event_until_it_is_selected_again_or_given_up:
     postgres, mysql, #[ignore] mariadb, #[ignore] mongodb);
-fn removing_an_outbox_from_the_config_counts_its_skipped_events_and_alerts_until_confirmed(db: Db) {
+fn removing_an_outbox_from_the_config_halts_at_its_first_event_until_it_is_selected_again_or_given_up(db: Db) {
     let bed = bed_with_more_outboxes(db);
-    let mut relay = bed.relay(&selecting(&bed, &["outbox"]));
+    let [narrow, wide] =
+        [&["outbox"][..], &["outbox", "payments"]].map(|outboxes| bed.fill(&selecting(&bed, outboxes)));
+    let mut relay = bed.relay(&narrow);
     deliver(&bed, &mut relay, 1..=1);
-    relay.rewrite(&bed.fill(&selecting(&bed, &["outbox", "payments"])));
+    relay.rewrite(&wide);
     write(&bed, "payments", 2..=2);
     relay.run_once();
     relay.assert_no_own_warning();
 
-    relay.rewrite(&bed.fill(&selecting(&bed, &["outbox"])));
+    relay.rewrite(&narrow);
     relay.checked(0, &[LESS, "payments`"]);
-    for has_skipped in [false, true] {
-        relay.start_ready();
-        assert!(relay.wait_log(LESS).contains("payments`"));
-        assert_eq!(has_alert(&relay), has_skipped);
-        write(&bed, "invoices", 90..=90);
-        match &bed {
-            Bed::Postgres(_) | Bed::Mongodb(_) => write(&bed, "payments", 91..=93),
-            Bed::Mysql(bed) => bed.run("INSERT INTO payments (payload) VALUES ('91'), ('92'), ('93')"),
-        }
-        reaches(3, "events left out", || relay.skipped("left_out"));
-        assert_eq!(relay.metric("tailpost_left_out_events", &[]), 3.0);
-        assert!(has_alert(&relay));
-        relay.stop();
+    write(&bed, "invoices", 90..=90);
+    deliver(&bed, &mut relay, 3..=3);
+    write(&bed, "payments", 4..=4);
+    write(&bed, "outbox", 5..=5);
+    for arguments in [&[][..], &["--once"]] {
+        relay.start_with(arguments);
+        relay.wait_halted(&[NO_LONGER, "payments`", "--accept-gap"]);
     }
+    relay.rewrite(&wide);
+    relay.run_once();
 
+    relay.rewrite(&narrow);
+    write(&bed, "payments", 91..=91);
     run_once_with(&mut relay, "--accept-gap");
-    relay.start_ready();
-    write(&bed, "payments", 94..=94);
-    write(&bed, "outbox", 3..=3);
-    relay.wait_published(1);
-    assert_eq!((relay.count_log(LESS), relay.skipped("left_out")), (0, 0));
-    assert_arrived(&bed, 1..=3);
+    write(&bed, "payments", 92..=92);
+    deliver(&bed, &mut relay, 6..=6);
+    assert_eq!(relay.count_log(LESS), 0);
+    assert_arrived(&bed, 1..=6);
 }
 
 #[test]
-fn a_standby_that_takes_over_with_fewer_outboxes_configured_alerts_until_a_user_confirms() {
+fn a_standby_that_takes_over_with_fewer_outboxes_configured_halts_until_a_user_confirms() {
     let bed = Bed::new(Db::Postgres);
     let mut newer = bed.relay(&(selecting(&bed, &["outbox", "payments"]) + IN_KAFKA));
     let mut older = bed.relay(&(selecting(&bed, &["outbox"]) + IN_KAFKA));
@@ -62,12 +53,10 @@ fn a_standby_that_takes_over_with_fewer_outboxes_configured_alerts_until_a_user_
     newer.stop();
     let line = older.wait_log(LESS);
     bed.app().emit_to("payments", &Event::of("90"));
-    eventually(DEADLINE, "the alert", || has_alert(&older));
+    older.wait_halted(&[NO_LONGER]);
 
     remedy::run_command(&line, "tailpost position set");
-    // The instance notices at its next save that the command has taken the checkpoint.
-    write(&bed, "outbox", 1..=1);
-    eventually(DEADLINE, "the end of the alert", || !has_alert(&older));
+    deliver(&bed, &mut older, 1..=1);
     assert_arrived(&bed, [1]);
 }
 

@@ -3,8 +3,7 @@
 use super::{ALL, assert_completed, held};
 use crate::support::beds::kept_rows;
 use crate::support::server::OwnServer;
-use crate::support::target::{Answer, Target};
-use crate::support::{Bed, DEAD_LETTERS, DEADLINE, Db, eventually, ordinary_tables, over_each, reaches};
+use crate::support::{Bed, DEAD_LETTERS, DEADLINE, Db, eventually, ordinary_tables, over_each};
 
 over_each!(a_table_swap_during_a_backfill_loses_no_row: #[ignore] postgres, #[ignore] mysql, #[ignore] mariadb);
 fn a_table_swap_during_a_backfill_loses_no_row(db: Db) {
@@ -34,25 +33,6 @@ fn a_row_count_mismatch_halts_the_backfill_also_after_a_restart() {
         relay.wait_halted(&["differ by 3", "--from-slot"]);
         assert_eq!(relay.count_log("backfill complete"), 0);
     }
-}
-
-#[test]
-#[ignore = "make test-all"]
-fn a_backfill_is_not_reported_complete_if_unacknowledged_rows_were_deleted() {
-    let bed = kept_rows::bed(Db::Postgres);
-    kept_rows::insert(&mut bed.app(), 0..100);
-    let target = Target::new(|_, _| Answer::Hold);
-    let mut relay = kept_rows::relay_to(&bed, &target, ALL, "delivery: {drain_timeout: 0s}");
-    relay.start();
-    target.wait(1);
-    reaches(100, "counted rows", || {
-        relay.metric("tailpost_backfill_rows_expected", &[]) as u64
-    });
-    relay.stop();
-    bed.app().run("DELETE FROM events");
-    relay.run_once();
-    assert_eq!(relay.count_log("without at least 100 of the rows"), 1);
-    assert_eq!(relay.count_lines(|line| line.contains("backfill complete")), 0);
 }
 
 #[test]

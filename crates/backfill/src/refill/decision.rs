@@ -19,6 +19,8 @@ pub(super) struct GapFacts {
     pub(super) has_unordered_outbox: bool,
     /// See [`RefillSurvey::hides_deleted_rows`](super::RefillSurvey::hides_deleted_rows).
     pub(super) hides_deleted_rows: bool,
+    /// Whether the log shows rows that are deleted.
+    pub(super) has_deleted_rows: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -39,11 +41,13 @@ impl GapFacts {
     pub(super) fn decide(self) -> (RefillDecision, Vec<String>) {
         let mut risks = self.risks;
         // A refill of all rows would take as long as the last one, and so they would never end.
-        if self.before == BeforeHalt::Refill && self.sends_whole_outbox {
+        // A second try would skip the events of deleted rows that the log still has.
+        let would_skip = self.before == BeforeHalt::CautiousRefill && self.has_deleted_rows;
+        if self.before == BeforeHalt::Refill && self.sends_whole_outbox || would_skip {
             risks.push(LOG_EXPIRES.to_owned());
         }
         let decision = match self.before {
-            BeforeHalt::CautiousRefill if self.is_same_log => RefillDecision::SecondTry,
+            BeforeHalt::CautiousRefill if self.is_same_log && !would_skip => RefillDecision::SecondTry,
             BeforeHalt::Flag if !self.is_flag_used && self.hides_deleted_rows => RefillDecision::Cautious,
             BeforeHalt::Flag if !self.is_flag_used => RefillDecision::ByOperator,
             _ if !self.may_run_unattended || !risks.is_empty() => RefillDecision::WaitForOperator,
@@ -69,6 +73,7 @@ mod tests {
     const ALL_ROWS: Edit = |facts| facts.sends_whole_outbox = true;
     const UNORDERED: Edit = |facts| facts.has_unordered_outbox = true;
     const HIDES: Edit = |facts| facts.hides_deleted_rows = true;
+    const DELETES: Edit = |facts| facts.has_deleted_rows = true;
 
     #[test]
     fn a_refill_needs_an_unused_flag_or_the_setting_without_a_risk() {
@@ -87,6 +92,7 @@ mod tests {
             (Refill, &[SETTING], Unattended, 0),
             (Refill, &[SETTING, ALL_ROWS], WaitForOperator, 1),
             (CautiousRefill, &[SAME_LOG, USED, HIDES, ALL_ROWS, RISK], SecondTry, 1),
+            (CautiousRefill, &[SAME_LOG, SETTING, HIDES, DELETES], WaitForOperator, 1),
             (CautiousRefill, &[HIDES], WaitForOperator, 0),
         ];
         for (at, &(before, edits, expected, risk_count)) in cases.iter().enumerate() {

@@ -164,6 +164,7 @@ fn gather_facts(
         sends_whole_outbox: survey.outboxes.iter().any(|rows| rows.are_all),
         has_unordered_outbox: survey.outboxes.iter().any(|rows| !rows.traits.has_known_order),
         hides_deleted_rows: survey.hides_deleted_rows,
+        has_deleted_rows: survey.may_have_events_without_rows,
     }
 }
 

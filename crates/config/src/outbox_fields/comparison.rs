@@ -22,6 +22,20 @@ pub struct OutboxTable<'a> {
     pub unsuitable: &'a [UnsuitableColumn],
 }
 
+impl<'a> OutboxTable<'a> {
+    /// A table whose columns are all logged and suitable.
+    pub fn with_columns(name_case: NameCase, schema: &'a str, name: &'a str, columns: &'a [String]) -> Self {
+        Self {
+            schema,
+            name,
+            name_case,
+            columns,
+            unlogged: &[],
+            unsuitable: &[],
+        }
+    }
+}
+
 /// A column whose type gives a record another value than the application wrote.
 #[derive(Debug, Clone)]
 pub struct UnsuitableColumn {
@@ -46,6 +60,8 @@ pub enum Severity {
     FailsCheck,
     /// A running pipeline is not ready either, because records lose their order without any error.
     NotReady,
+    /// A pipeline does not start either, because events are lost without any error.
+    RefusesStart,
 }
 
 impl OutboxFields {
@@ -106,7 +122,7 @@ impl OutboxFields {
 }
 
 impl OutboxTable<'_> {
-    fn build_column_problem(&self, severity: Severity, text: impl Into<Diagnosis>) -> ColumnProblem {
+    pub(super) fn build_column_problem(&self, severity: Severity, text: impl Into<Diagnosis>) -> ColumnProblem {
         ColumnProblem {
             text: diagnosis!("outbox `{}.{}` {}", self.schema, self.name, text.into()),
             severity,

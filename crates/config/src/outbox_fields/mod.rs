@@ -2,11 +2,13 @@
 
 mod comparison;
 mod referenced;
+mod unique_indexes;
 
 pub use comparison::{ColumnProblem, OutboxTable, Severity, UnsuitableColumn};
 use tailpost_core::report::{Diagnosis, diagnosis};
 use tailpost_core::row::{NameCase, Table};
 use tailpost_core::time::time_format::TimeFormat;
+pub use unique_indexes::UniqueIndex;
 
 use self::referenced::{InspectedFields, ReferencedField};
 use super::lints::WrittenTemplate;
@@ -37,6 +39,7 @@ struct ProcessorFields {
     layout: Option<TableLayout>,
     layout_options: LayoutOptions,
     id: EventIdField,
+    permits_unique_indexes: bool,
     time_column: Option<String>,
     time_form: TimeFormat,
 }
@@ -100,6 +103,7 @@ impl OutboxFields {
             },
             time_form: outbox.timestamp_unit_and_zone(),
             id: outbox.columns.event_id.clone(),
+            permits_unique_indexes: outbox.permits_unique_indexes,
             time_column: match outbox.layout {
                 Some(layout) => layout.time_column().map(str::to_owned),
                 None => outbox.columns.timestamp.as_ref().map(|column| column.name.clone()),

@@ -81,6 +81,8 @@ use crate::syntax::template::Template;
 pub struct Pipeline {
     /// The pipeline's name, used in state files, metrics and Kafka's transactional id.
     pub name: String,
+    /// Whether the file has the format `deltaforge/v1`, which lacks some keys.
+    pub is_deltaforge_file: bool,
     /// The owner of the pipeline. Like labels and annotations, the tenant appears only in logs and metrics.
     pub tenant: Option<String>,
     pub labels: BTreeMap<String, String>,

@@ -62,6 +62,7 @@ pub(crate) fn read_pipeline(reader: &mut ConfigReader<'_>, root: &DocumentNode) 
     let (metadata, spec) = (keys.metadata.value?, keys.spec.value?);
     Ok(Pipeline {
         name: metadata.name,
+        is_deltaforge_file: reader.is_deltaforge_file(),
         tenant: metadata.tenant,
         labels: metadata.labels,
         annotations: metadata.annotations,

@@ -201,7 +201,7 @@ fn build_pipeline(
         conversion.value_in_pipeline_syntax(&prefix.given),
         prefix.given.option.clone(),
     );
-    let mut source = source::build_source(conversion, database, id, &captured, chosen);
+    let (mut source, skips_rows) = source::build_source(conversion, database, id, &captured, chosen);
     if let (ConnectorDatabase::Mongodb, Some(config)) = (database, source.mapping_for_key_mut("config")) {
         mongodb::set_document_format(conversion, config, shares.iter().map(|share| &share.router));
     }
@@ -244,6 +244,9 @@ fn build_pipeline(
     report_error_and_context_header_options(conversion);
     let mut spec = YamlMapping::default();
     spec.set("source", YamlNode::Mapping(source), "");
+    if let Some(option) = skips_rows {
+        spec.set("existing_rows", YamlNode::text("skip"), option);
+    }
     spec.set("processors", YamlNode::List(processors), "");
     if let Some(registry) = registry {
         spec.set("schema_registry", YamlNode::Mapping(registry), "");

@@ -17,18 +17,21 @@ pub(super) struct SourceSelection {
     pub(super) prefixes: Vec<String>,
 }
 
+/// Also returns the option because of which the outboxes' existing rows must be skipped, if there is one.
 pub(super) fn build_source(
     conversion: &mut ConversionState,
     database: ConnectorDatabase,
     id: (String, String),
     captured: &ConnectorCaptureLists,
     chosen: SourceSelection,
-) -> YamlMapping {
+) -> (YamlMapping, Option<String>) {
+    let has_tables = !chosen.outboxes.is_empty();
+    let mut of_new_slot = None;
     let mut config = YamlMapping::default();
     config.set("id", YamlNode::text(id.0), id.1);
     set_dsn(conversion, &mut config, database);
     match database {
-        ConnectorDatabase::Postgres => convert_postgres_options(conversion, &mut config),
+        ConnectorDatabase::Postgres => of_new_slot = convert_postgres_options(conversion, &mut config),
         ConnectorDatabase::Mysql | ConnectorDatabase::Mariadb => convert_mysql_options(conversion, &mut config),
         ConnectorDatabase::Mongodb => {}
     }
@@ -49,14 +52,16 @@ pub(super) fn build_source(
         conversion.report_converted(&captured.prefixes_option, &format!("{PATH}.outbox.prefixes"));
     }
     config.set("outbox", YamlNode::Mapping(outbox), "");
-    report_snapshot_and_saved_offset(conversion, database);
+    let of_snapshot = report_snapshot_and_saved_offset(conversion, database);
     let mut source = YamlMapping::default();
     source.set("type", YamlNode::text(database.source_type()), "connector.class");
     source.set("config", YamlNode::Mapping(config), "");
-    source
+    (source, of_snapshot.or(of_new_slot).filter(|_| has_tables))
 }
 
-fn convert_postgres_options(conversion: &mut ConversionState, config: &mut YamlMapping) {
+/// Returns the option because of which the pipeline needs a new slot. The connector then sends the earlier rows.
+fn convert_postgres_options(conversion: &mut ConversionState, config: &mut YamlMapping) -> Option<String> {
+    let mut of_new_slot = None;
     let (slot, slot_option) = conversion.take_value_and_yaml_comment("slot.name", DEFAULT_SLOT);
     let plugin = conversion.take_option("plugin.name");
     match &plugin {
@@ -79,6 +84,7 @@ fn convert_postgres_options(conversion: &mut ConversionState, config: &mut YamlM
                 ),
             );
             config.set("slot", YamlNode::text(format!("{slot}_tailpost")), &slot_option);
+            of_new_slot = Some(option.to_owned());
         }
     }
     let (publication, option) = conversion.take_value_and_yaml_comment("publication.name", "dbz_publication");
@@ -108,6 +114,7 @@ fn convert_postgres_options(conversion: &mut ConversionState, config: &mut YamlM
             conversion.report_not_needed(&given.option, "tailpost never drops a slot");
         }
     }
+    of_new_slot
 }
 
 fn convert_mysql_options(conversion: &mut ConversionState, config: &mut YamlMapping) {
@@ -129,8 +136,9 @@ fn convert_mysql_options(conversion: &mut ConversionState, config: &mut YamlMapp
     }
 }
 
-/// Reports on snapshots, and on how the pipeline resumes from the connector's saved offset.
-fn report_snapshot_and_saved_offset(conversion: &mut ConversionState, database: ConnectorDatabase) {
+/// Reports on snapshots, and on how the pipeline resumes from the connector's saved offset. Returns the option that says
+/// that existing rows are not sent.
+fn report_snapshot_and_saved_offset(conversion: &mut ConversionState, database: ConnectorDatabase) -> Option<String> {
     let snapshot = conversion.take_option("snapshot.mode");
     let (option, mode) = match &snapshot {
         Some(given) => (given.option.as_str(), given.value.as_str()),
@@ -142,8 +150,8 @@ fn report_snapshot_and_saved_offset(conversion: &mut ConversionState, database: 
     if reads_rows {
         conversion.report_behavior_difference(
             option,
-            "the pipeline takes no snapshot, because the connector has already sent the rows that it read. For a new \
-             start without the connector's position, add `start: {backfill: true}`",
+            "the pipeline takes no snapshot at the connector's position, because the connector has already sent the rows \
+             that it read. For a new start that sends the rows of all tables, add `start: {backfill: true}`",
         );
     } else {
         conversion.report_not_needed(option, "the pipeline takes no snapshot either");
@@ -172,4 +180,5 @@ fn report_snapshot_and_saved_offset(conversion: &mut ConversionState, database: 
             );
         }
     }
+    (!reads_rows).then(|| option.to_owned())
 }

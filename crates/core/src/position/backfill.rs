@@ -30,7 +30,7 @@ pub struct BackfillPosition {
     /// The number of those rows that certainly do not come from the log instead.
     #[serde(rename = "least", default, skip_serializing_if = "Option::is_none")]
     pub min: Option<u64>,
-    /// The number of rows that a snapshot counted and did not read. The backfill halts until an operator acts.
+    /// The number of rows that were counted and not read. The backfill halts until an operator acts.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unread: Option<u64>,
     /// A checksum of the keys `where` and `tables`; `None` until the backfill has read them.
@@ -42,6 +42,9 @@ pub struct BackfillPosition {
     /// Set if this is a refill, which sends the rows of a gap in the log.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub refill: Option<RowsBeforeGap>,
+    /// Whether a first start sends the waiting rows, although the pipeline file asks for no backfill.
+    #[serde(rename = "by_default", default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_by_default: bool,
 }
 
 /// The tables of one backfill.
@@ -196,6 +199,7 @@ impl BackfillPosition {
             choice: None,
             scope: None,
             refill: None,
+            is_by_default: false,
         }
     }
 

@@ -11,6 +11,7 @@ use std::sync::Arc;
 pub use dev_source::DevSource;
 use futures_util::future::BoxFuture;
 pub use grantee::insert_db_user_into_advice;
+use jiff::Timestamp;
 pub use shown_position::position_display_fields;
 pub use source_factory::SourceFactory;
 use tailpost_backfill as backfill;
@@ -24,6 +25,7 @@ use tailpost_core::status::PipelineStatus;
 use tailpost_source::contract::{
     DatabaseDiscovery, LogPositions, OutboxSizes, Removal, SetupCheck, Source, TemporaryReaders, TestEvents,
 };
+use tailpost_source::ownership::waiting_rows::OutboxWithRows;
 use tailpost_source::{PositionOrTraces, SourceError};
 use tailpost_source_mongodb::MongodbSource;
 use tailpost_source_mongodb::discovery::MongodbDiscovery;
@@ -101,6 +103,15 @@ pub fn discover(dsn: &DatabaseDsn) -> BoxFuture<'_, Result<Box<dyn DatabaseDisco
 
 pub fn open_row_sampler(config: &SourceConfig) -> BoxFuture<'_, Result<Box<dyn RowSampler + '_>, SourceError>> {
     Box::pin(async move { rows_of(config).open_sampler(config).await })
+}
+
+/// See [`Rows::survey_outboxes`].
+pub fn survey_outboxes(
+    config: &SourceConfig,
+    since: Timestamp,
+    awaits_prepared: bool,
+) -> BoxFuture<'_, Result<Vec<OutboxWithRows>, SourceError>> {
+    Box::pin(async move { rows_of(config).survey_outboxes(config, since, awaits_prepared).await })
 }
 
 /// Adds the lines of `tailpost check` about the old rows, a refill, the marks and the cleanup to those about the database.

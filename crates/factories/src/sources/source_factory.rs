@@ -154,7 +154,11 @@ impl SourceFactory {
                     accepted: &self.accepted,
                     lock,
                 };
-                let streamed = self.source.stream(request, log).await;
+                let left_out = log.batches.left_out.clone();
+                let streamed = match left_out.run_until_cancelled(self.source.stream(request, log)).await {
+                    Some(streamed) if !left_out.is_cancelled() => streamed,
+                    _ => Err(self.identity.left_out_error(log.batches.last_sent_position())),
+                };
                 log.notify_backfill_of_disconnect();
                 streamed
             };

@@ -20,6 +20,13 @@ impl ConditionSyntax<'_> {
         }
     }
 
+    pub fn negate(self, condition: &str) -> String {
+        match self {
+            Self::Sql(_) => format!("NOT ({condition})"),
+            Self::Filter => format!(r#"{{"$nor":[{condition}]}}"#),
+        }
+    }
+
     pub(super) fn both(self, one: &str, other: &str) -> String {
         match self {
             _ if one == BackfillConfig::EVERY_ROW => other.to_owned(),

@@ -6,20 +6,16 @@
 use std::collections::HashSet;
 
 use jiff::{SignedDuration, Timestamp};
-use tailpost_config::{BackfillConfig, lowercase_alphanumerics};
+use tailpost_config::BackfillConfig;
+use tailpost_config::column_names::{is_sent_flag_name, is_status_name, sending_time_words};
 use tailpost_core::time::time_format::TimeFormat;
 use tailpost_source::discovery::{FoundColumn, FoundTable, RowGroup, StoredType};
 
 use super::condition::ConditionSyntax;
 use super::status::{StatusValues, is_plain, is_unfinished, means_waiting};
-use crate::field::{EventField, matches_any_ignoring_affixes, name_contains_any_part};
+use crate::field::{EventField, name_contains_any_part};
 use crate::sample::PollerSample;
 
-/// The words for a sent row, in the name of a column or as a status. The clearest come first.
-pub(super) const SENT: &str = "sent published dispatched delivered relayed forwarded produced emitted processed completed handled \
-    acked finished done success succeeded successful complete ok";
-/// Further parts of the names of the columns with the time of sending.
-const SENDING_TIMES: &str = "sendtime senddate publishtime publishdate dispatchtime processtime completion deletedat";
 /// Parts of the names of the columns in which a poller claims a row or counts its attempts.
 const CLAIMS: &str = "attempt retry retries tries lock lease leader claim acquired";
 /// Parts of the names of the columns that can also change when an attempt fails.
@@ -68,10 +64,6 @@ impl<'t> SentMarks<'t> {
     /// `unsent` are the columns that no part of a record comes from.
     pub fn find(table: &'t FoundTable, unsent: &[&'t FoundColumn]) -> Self {
         let columns = || unsent.iter().copied();
-        let mut time_words = SENT
-            .split(' ')
-            .take_while(|word| *word != "done")
-            .chain(SENDING_TIMES.split(' '));
         Self {
             table,
             unsent: unsent.to_vec(),
@@ -82,7 +74,7 @@ impl<'t> SentMarks<'t> {
             })),
             status: columns().find(|column| is_status(column)),
             flag: columns().find(|column| is_flag(column)),
-            time: time_words.find_map(|word| columns().find(|column| is_time_named(column, word))),
+            time: sending_time_words().find_map(|word| columns().find(|column| is_time_named(column, word))),
             has_claims: columns().any(|column| name_contains_any_part(&column.name, CLAIMS)),
         }
     }
@@ -254,10 +246,7 @@ fn is_optional_time(column: &FoundColumn) -> bool {
 }
 
 fn is_status(column: &FoundColumn) -> bool {
-    let has_name = matches_any_ignoring_affixes(&column.name, "status state statusname statuscode statusid")
-        || (name_contains_any_part(&column.name, "status state")
-            && name_contains_any_part(&column.name, "publi deliver send sent dispatch process relay"));
-    has_name
+    is_status_name(&column.name)
         && matches!(
             column.stored_as,
             StoredType::ShortText | StoredType::LongText | StoredType::Integer
@@ -265,11 +254,7 @@ fn is_status(column: &FoundColumn) -> bool {
 }
 
 fn is_flag(column: &FoundColumn) -> bool {
-    let name = lowercase_alphanumerics(&column.name);
-    let word = name.trim_start_matches("is").trim_end_matches("flag");
-    let has_name =
-        matches_any_ignoring_affixes(word, SENT) || word.starts_with("sentto") || word.starts_with("publishedto");
-    has_name && matches!(column.stored_as, StoredType::Boolean | StoredType::Integer)
+    is_sent_flag_name(&column.name) && matches!(column.stored_as, StoredType::Boolean | StoredType::Integer)
 }
 
 fn is_time_named(column: &FoundColumn, word: &str) -> bool {

@@ -2,10 +2,11 @@
 
 use std::collections::BTreeSet;
 
+use tailpost_config::column_names::SENT;
 use tailpost_source::discovery::{FoundColumn, RowGroup};
 
 use super::condition::ConditionSyntax;
-use super::marks::{SENT, WaitingRows};
+use super::marks::WaitingRows;
 use crate::field::name_contains_any_part;
 use crate::remarks::quoted_list;
 

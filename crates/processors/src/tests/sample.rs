@@ -68,6 +68,7 @@ pub(crate) fn outbox() -> pipeline::OutboxConfig {
         tombstone_on_empty: false,
         strict: false,
         on_update: OnUpdate::Skip,
+        permits_unique_indexes: false,
     }
 }
 

@@ -90,6 +90,19 @@ impl JetstreamReader {
         settings.is_none_or(|settings| settings.max_msgs_per_subject > 0 && !settings.discard_new_per_subject)
     }
 
+    /// A `*` in the pattern stands for any text, also with dots.
+    pub(super) async fn have_streams_always_been_empty(&self, pattern: &str) -> Result<bool, DeliveryError> {
+        let fixed = pattern.split('.').take_while(|token| !token.contains('*'));
+        let subject = Vec::from_iter(fixed.chain(pattern.contains('*').then_some(">"))).join(".");
+        for stream in self.connection.find_streams_for_subject(&subject).await? {
+            let state = self.connection.fetch_stream_state(&stream).await?;
+            if state.is_some_and(|state| state.last_seq > 0) {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
     async fn find_stream(&mut self, subject: &Arc<str>) -> Result<String, UnverifiableCause> {
         if let Some(stream) = self.config.stream.as_ref().or(self.stream_by_subject.get(subject)) {
             return Ok(stream.clone());

@@ -15,6 +15,7 @@ use tailpost_clients::kafka::metadata::{REQUEST_TIMEOUT, first_broker_id, retry_
 use tailpost_clients::kafka::native::calls::partition_for_key;
 use tailpost_clients::kafka::remedies::explain_client_error;
 use tailpost_clients::kafka::settings::{SettingsResource, fetch_settings};
+use tailpost_config::PrefixPattern;
 use tailpost_config::{KafkaConfig, Pipeline, ProcessorConfig};
 use tailpost_core::delivery::DeliveryError;
 use tailpost_core::record::{REPLAYED_AT, Record};
@@ -212,6 +213,19 @@ impl KafkaReader {
         }
         self.next_offsets.insert(Arc::clone(topic), ends);
         Ok(spots)
+    }
+
+    pub(super) fn have_topics_always_been_empty(&self, pattern: &PrefixPattern) -> Result<bool, DeliveryError> {
+        // Kafka and its tools begin the names of their own topics with an underscore.
+        let is_wanted = |topic: &&Arc<str>| pattern.matches(topic) && (pattern.is_literal() || !topic.starts_with('_'));
+        for topic in self.cluster.partition_counts.keys().filter(is_wanted) {
+            let ends = self.list_offsets(&self.uncommitted, topic, Offset::End);
+            let ends = ends.map_err(|error| explain_read_error(topic, &error))?;
+            if ends.values().any(|end| *end > 0) {
+                return Ok(false);
+            }
+        }
+        Ok(true)
     }
 
     /// `None` if the topic does not exist, or is hidden from the user.

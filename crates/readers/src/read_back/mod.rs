@@ -1,6 +1,7 @@
 //! Reads records back from a sink's target. A reader consumes nothing, and creates nothing on the server.
 
 mod earlier_compaction;
+mod empty_targets;
 mod jetstream;
 mod kafka;
 mod newest_records;
@@ -12,6 +13,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
+pub use empty_targets::are_targets_empty;
 use futures_util::future::{BoxFuture, LocalBoxFuture};
 use jetstream::JetstreamReader;
 use kafka::KafkaReader;

@@ -67,6 +67,18 @@ impl RedisReader {
         spots
     }
 
+    pub(super) async fn has_stream_always_been_empty(&mut self, topic: &str) -> Result<bool, DeliveryError> {
+        let stream = format!("{}{topic}", self.nodes.config.prefix);
+        let connecting = Box::pin(self.nodes.connect_to_primary_of_key(&stream));
+        let (mut connection, _) = connecting.await.map_err(|failure| failure.error)?;
+        if query::<String>(&mut connection, cmd("TYPE").arg(&stream)).await? != "stream" {
+            return Ok(true);
+        }
+        let info: StreamInfo = query(&mut connection, cmd("XINFO").arg("STREAM").arg(&stream)).await?;
+        let last = info.get("last-generated-id").and_then(reply_text);
+        Ok(last.is_some_and(|id| id == "0-0"))
+    }
+
     async fn read_stream(
         &mut self,
         topic: &Arc<str>,

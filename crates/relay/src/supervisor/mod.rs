@@ -42,6 +42,7 @@ use tailpost_clients::backoff::Backoff;
 use tailpost_config::{OnFenced, Pipeline};
 use tailpost_core::report::{Diagnosis, Failure, log_failure};
 use tailpost_core::status::{PipelineStatus, RequiredAccess, SourceStatus, State};
+use tailpost_source::ownership::waiting_rows::FirstStartJudge;
 use tailpost_source::{GivenFlag, ReadAhead, RecoveryOverride};
 use tailpost_stores::audit::AuditHandle;
 use tailpost_stores::checkpoints::CheckpointStore;
@@ -71,6 +72,7 @@ pub struct RunOptions {
     /// The names of all pipelines that the process has files for.
     pub neighbours: Arc<[String]>,
     pub read_ahead: ReadAhead,
+    pub judge_first_start: FirstStartJudge,
 }
 
 /// Runs one pipeline until it is stopped or cannot continue. Remedies name its `file`.

@@ -90,6 +90,7 @@ impl PipelineParts {
             neighbours: options.neighbours,
         };
         let identity = PipelineIdentity::for_run(traces, file, options.flag)
+            .with_first_start_judge(options.judge_first_start)
             .with_delete_unpublished_trigger(maintenance.give_up.take());
         let sinks = sinks.iter().map(|configured| {
             (

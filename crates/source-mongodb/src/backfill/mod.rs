@@ -8,10 +8,12 @@ mod refill;
 mod replay;
 mod sample;
 mod snapshot;
+mod waiting_documents;
 
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
+use jiff::Timestamp;
 pub(crate) use plan::parse_filter;
 use sample::DocumentSampler;
 use snapshot::DocumentSnapshot;
@@ -23,13 +25,11 @@ use tailpost_backfill::{RowSampler, Rows, Snapshot};
 use tailpost_config::{MongodbSourceConfig, SourceConfig};
 use tailpost_core::event::Change;
 use tailpost_core::position::RowIdentity;
-use tailpost_core::report::plural::count_of;
 use tailpost_core::row::CellValue;
 use tailpost_source::SourceError;
 use tailpost_source::backfill_plan::BackfillPlan;
-use tailpost_source::ownership::UnsentRows;
+use tailpost_source::ownership::waiting_rows::OutboxWithRows;
 
-use super::collections::fetch_outbox_sizes;
 use crate::MongodbSource;
 
 /// `None` unless the change is an insert. The number 1 and the text `1` are different keys.
@@ -64,25 +64,19 @@ impl Rows for MongodbSource {
         Box::pin(preflight::check_existing_documents(&self.config, check))
     }
 
+    fn survey_outboxes<'a>(
+        &'a self,
+        _source: &'a SourceConfig,
+        since: Timestamp,
+        _awaits_prepared: bool,
+    ) -> BoxFuture<'a, Result<Vec<OutboxWithRows>, SourceError>> {
+        Box::pin(waiting_documents::survey_outboxes(&self.config, since))
+    }
+
     fn open_sampler<'a: 'b, 'b>(
         &'b self,
         _source: &'a SourceConfig,
     ) -> BoxFuture<'b, Result<Box<dyn RowSampler + 'a>, SourceError>> {
         Box::pin(async move { Ok(Box::new(DocumentSampler::connect(Arc::clone(&self.config)).await?) as _) })
-    }
-}
-
-impl UnsentRows for MongodbSource {
-    fn count_unsent_rows(&self, tell: fn(String, String)) -> BoxFuture<'_, Result<(), SourceError>> {
-        Box::pin(async move {
-            for size in fetch_outbox_sizes(&self.config)
-                .await?
-                .iter()
-                .filter(|size| size.rows > 0)
-            {
-                tell(size.table.to_string(), count_of(size.rows, "documents"));
-            }
-            Ok(())
-        })
     }
 }

@@ -3,11 +3,12 @@
 use std::sync::Arc;
 
 use bson::{Bson, Document, RawBsonRef, RawDocument, RawDocumentBuf, doc};
+use tailpost_backfill::OrderRisk;
 use tailpost_backfill::cursor_cipher::{CursorCipher, is_any_column_masked};
 use tailpost_config::{MongodbSourceConfig, ProcessorConfig};
 use tailpost_core::hex;
 use tailpost_core::position::TableCursor;
-use tailpost_core::report::{Diagnosis, diagnosis};
+use tailpost_core::report::diagnosis;
 use tailpost_core::row::Table;
 use tailpost_source::TableError;
 
@@ -116,7 +117,7 @@ impl DocumentOrder {
         collection: &Collection,
         mut stages: Vec<Document>,
         aggregate: Option<&str>,
-    ) -> Result<Option<Diagnosis>, MongodbError> {
+    ) -> Result<Option<OrderRisk>, MongodbError> {
         let (name, order) = (&self.collection, self.paths.join(", "));
         let references = field_references(&self.paths[..self.paths.len() - 1]);
         let types = references
@@ -132,7 +133,8 @@ impl DocumentOrder {
                     "`{name}` is read in the order of {order}, but some documents lack such a field or have it in \
                      another type, so they come out of turn"
                 )
-                .with_remedy("name a field that all documents have in `start.backfill.order_by`"),
+                .with_remedy("name a field that all documents have in `start.backfill.order_by`")
+                .into(),
             ));
         }
         let is_object_id = doc! {"$eq": [{"$type": "$_id"}, "objectId"]};
@@ -143,18 +145,20 @@ impl DocumentOrder {
                 .into(),
         );
         let writer = doc! {"$cond": [is_object_id, {"$substrBytes": [{"$toString": "$_id"}, 8, 10]}, "$_id"]};
+        stages.extend(aggregate.map(|path| doc! {"$match": {path: {"$ne": null}}}));
         stages.extend([
             doc! {"$limit": MAX_SEARCHED},
             doc! {"$group": {"_id": tie, "low": {"$min": &writer}, "high": {"$max": writer}}},
             doc! {"$match": {"$expr": {"$ne": ["$low", "$high"]}}},
         ]);
         let ties = server.count(collection, stages).await?;
-        Ok((ties > 0).then(|| {
-            diagnosis!(
+        Ok((ties > 0).then(|| OrderRisk {
+            tied_in: aggregate.map(|_| order.clone()),
+            text: diagnosis!(
                 "`{name}` is read in the order of {order}; in at least {ties} places, that may not be the order in \
                  which a key's events were written"
             )
-            .with_remedy("name a counter in `start.backfill.order_by`")
+            .with_remedy("name a counter in `start.backfill.order_by`"),
         }))
     }
 }

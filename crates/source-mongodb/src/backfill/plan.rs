@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use bson::{Document, doc};
+use tailpost_backfill::OrderRisk;
 use tailpost_config::{BackfillConfig, MongodbSourceConfig, Pipeline};
 use tailpost_core::position::{BackfillScope, TableCursor};
-use tailpost_core::report::Diagnosis;
 use tailpost_core::row::{NameCase, Table};
 use tailpost_source::backfill_plan::{BackfillPlan, BackfillPurpose, named_order};
 use tailpost_source::{SourceError, TableError};
@@ -30,7 +30,7 @@ impl CollectionToRead {
         &self,
         server: &MongodbServer,
         config: &MongodbSourceConfig,
-    ) -> Result<Option<Diagnosis>, MongodbError> {
+    ) -> Result<Option<OrderRisk>, MongodbError> {
         let aggregate = config.outbox_fields.fields_for_table(&self.table).aggregate;
         self.order
             .find_risk(server, &self.collection, self.wanted.clone(), aggregate)

@@ -46,7 +46,7 @@ pub(super) async fn check_existing_documents(
                         Finding::good(EXISTING, text)
                     };
                 let ordered = match planned.find_risk(server, config).await? {
-                    Some(risk) => Finding::warning(BACKFILL, risk),
+                    Some(risk) => risk.into_finding(plan, cursor.is_some()),
                     None => Finding::good(BACKFILL, format!("`{name}` is read in the order of {order}")),
                 };
                 Ok::<_, SourceError>([counted, ordered])
@@ -60,6 +60,7 @@ pub(super) async fn check_existing_documents(
         );
     }
     others.retain(|other| old_rows.is_new_table(NameCase::Sensitive, &other.database, &other.name));
+    others.retain(|_| !old_rows.is_left_to_first_start);
     for size in server.query_sizes(&others).await? {
         let documents = count_of(size.rows, "documents");
         findings.extend(

@@ -1,15 +1,16 @@
 //! Gathers the facts about a refill from MongoDB. No field of a document proves that it was read, so a refill sends all.
 
 use bson::oid::ObjectId;
-use bson::{DateTime, Document, doc};
+use bson::{Bson, DateTime, Document, doc};
 use tailpost_backfill::refill::bounds::{OutboxPast, RowBound};
 use tailpost_backfill::refill::risks::{OutboxOutlook, OutboxTraits, OutboxWords, RowsToRefill};
 use tailpost_backfill::refill::survey::{PipelinePast, RefillOutlook, RefillSurvey};
-use tailpost_config::{MongodbSourceConfig, MongodbStart};
+use tailpost_config::{MongodbSourceConfig, MongodbStart, NamePattern};
 use tailpost_core::position::RowsBeforeGap;
 use tailpost_core::report::diagnosis;
 use tailpost_source::{SourceError, TableError};
 
+use super::order::KEY;
 use super::plan::CollectionToRead;
 use crate::MongodbServer;
 use crate::backfill::plan::plan_collections;
@@ -84,8 +85,29 @@ pub(crate) async fn survey_gap(
         is_same_history: true,
         // Applications often delete each document in the transaction that inserts it.
         hides_deleted_rows: true,
+        may_have_events_without_rows: lacks_inserted_documents(&server, config).await?,
         ..RefillSurvey::default()
     })
+}
+
+/// Whether one of the oplog's oldest inserts is no longer in its outbox.
+async fn lacks_inserted_documents(server: &MongodbServer, config: &MongodbSourceConfig) -> Result<bool, SourceError> {
+    const SAMPLES: u32 = 20;
+    let collections = server.list_outboxes(&config.outbox).await?;
+    let queries = collections.iter().map(|collection| async move {
+        let Ok(pattern) = NamePattern::parse_with_dots(&collection.full_name()) else {
+            return Ok(false);
+        };
+        let inserted = server.read_inserts_from_oplog(&pattern, SAMPLES).await?;
+        let keys = inserted
+            .iter()
+            .filter_map(|document| Bson::try_from(document.get(KEY).ok()??).ok());
+        let keys = Vec::from_iter(keys);
+        let kept = vec![doc! {"$match": {KEY: {"$in": &keys}}}];
+        Ok::<_, SourceError>(server.count(collection, kept).await? < keys.len() as u64)
+    });
+    let answers = run_side_by_side("looking for deleted documents", Vec::from_iter(queries)).await?;
+    Ok(answers.contains(&true))
 }
 
 pub(crate) async fn look_ahead(
@@ -148,7 +170,7 @@ impl SurveyedCollection<'_> {
             words: &WORDS,
             has_event_ids: fields.id.is_none_or(|id| id.name().is_some()),
             has_known_order: is_named,
-            order_ambiguity: ambiguity,
+            order_ambiguity: ambiguity.map(|risk| risk.text),
             expires: collection.is_capped || self.server.has_ttl_index(collection).await?,
         })
     }

@@ -34,6 +34,8 @@ pub(super) struct DocumentSnapshot<'a> {
     replay: Option<&'a RowReplay>,
     server: MongodbServer,
     collections: Vec<CollectionToRead>,
+    plan: &'a BackfillPlan,
+    is_by_default: bool,
     warns_of_order: bool,
     keys: KeyListing,
     time: ReadTime,
@@ -73,6 +75,8 @@ impl<'a> DocumentSnapshot<'a> {
             replay,
             server,
             collections,
+            plan,
+            is_by_default: position.is_by_default,
             warns_of_order: replay.is_none() && position.total.is_none() && position.refill.is_none(),
             keys: KeyListing::new()?,
             time: ReadTime::At(end.previous()),
@@ -172,7 +176,7 @@ impl Snapshot for DocumentSnapshot<'_> {
             if self.warns_of_order
                 && let Some(risk) = planned.find_risk(&self.server, self.config).await?
             {
-                log_failure!(warn, risk);
+                risk.halt_or_warn(self.plan, self.is_by_default)?;
             }
             while let Err(error) = list_keys(&self.server, planned, self.time, &mut self.keys).await {
                 if !may_try_without_snapshot(&mut self.time, &error) {

@@ -7,3 +7,4 @@ pub(crate) mod endpoint;
 pub(crate) mod managed;
 pub(crate) mod role;
 pub(crate) mod server;
+pub(crate) mod unique_indexes;

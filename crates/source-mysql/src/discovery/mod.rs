@@ -16,6 +16,7 @@ use tailpost_source::{SourceError, SqlDialect};
 
 use super::connection::endpoint::MysqlEndpoint;
 use super::connection::server::{Flavor, flavor_from_version, query_binlog_files, quote_literal};
+use super::connection::unique_indexes::query_unique_indexes;
 use super::error::MysqlError;
 
 pub struct MysqlDiscovery {
@@ -241,6 +242,12 @@ impl DatabaseDiscovery for MysqlDiscovery {
             table.push_sample_row(row);
         }
         table.has_deleted_rows = self.shows_deleted_rows(table).await?;
+        // A BLACKHOLE table has no unique column, and no conflicts.
+        if table.allows_backfill || table.columns.iter().any(|column| column.is_unique) {
+            table.unique_indexes = query_unique_indexes(&mut self.client, &[(&table.schema, &table.name)])
+                .await?
+                .concat();
+        }
         Ok(())
     }
 

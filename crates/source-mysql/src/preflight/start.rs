@@ -13,7 +13,7 @@ use crate::connection::server::MysqlServerInfo;
 use crate::error::MysqlError;
 use crate::monitor::lock::PipelineLock;
 use crate::start::binlog_mismatch::find_binlog_mismatch;
-use crate::start::given_position::resolve_start_position;
+use crate::start::given_position::{describe_start_point, resolve_start_position};
 use crate::start::ownership::{BinlogOwnershipCheck, first_start_notice};
 use crate::start::setup::{plan_start, plan_start_after_binlog_mismatch};
 
@@ -74,6 +74,10 @@ pub(super) async fn check_start_position(
             let position = resolve_start_position(config, config.start.clone()).await?;
             let notice = first_start_notice(identity, endpoint, &config.start, &position).await;
             findings.push(Finding::warning("first start", notice));
+            let facts = MysqlServerInfo::query(client).await?;
+            if let Some(point) = describe_start_point(endpoint, &config.start, &facts).await? {
+                findings.extend(identity.check_first_start(&point).await);
+            }
         }
     }
     Ok(())

@@ -114,7 +114,7 @@ pub(super) async fn check_rows_with_unknown_columns(
         Ok(Ok(None)) | Err(_) => {
             let text = format!(
                 "the search for ALTER TABLE statements in the binlog timed out after {} s, or found too many versions of \
-                 the tables; `start: latest` skips all old rows",
+                 the tables; a later position in `start` skips the old rows",
                 PREVIEW_TIMEOUT.as_secs()
             );
             return Ok(vec![Finding::warning(SUBJECT, text)]);

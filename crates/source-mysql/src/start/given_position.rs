@@ -7,10 +7,12 @@ use tailpost_config as config;
 use tailpost_config::MysqlStart;
 use tailpost_core::position::{BinlogCoordinates, MysqlPosition};
 use tailpost_source::RecoveryOverride;
+use tailpost_source::discovery::FirstStart;
+use tailpost_source::ownership::waiting_rows::StartPoint;
 
 use super::setup::plan_start;
 use crate::connection::endpoint::MysqlEndpoint;
-use crate::connection::server::{Flavor, MysqlServerInfo, query_gtids_at, require_event_start_at_offset};
+use crate::connection::server::{Flavor, LogGtids, MysqlServerInfo, query_gtids_at, require_event_start_at_offset};
 use crate::error::MysqlError;
 use crate::history::log_reader::LogReader;
 
@@ -68,6 +70,33 @@ pub(crate) async fn find_binlog_file_at_time(
         }
     }
     Ok((found.file.to_string(), read_file_start_time(&endpoint, &found).await?))
+}
+
+/// Where a first start begins; `None` if `start` states a position.
+pub(crate) async fn describe_start_point(
+    endpoint: &MysqlEndpoint,
+    start: &MysqlStart,
+    facts: &MysqlServerInfo,
+) -> Result<Option<StartPoint>, MysqlError> {
+    let (newest, has_purged) = match &facts.gtids {
+        LogGtids::Mysql { executed, purged } => (executed.to_string(), !purged.is_empty()),
+        LogGtids::Mariadb { oldest, newest, .. } => (newest.to_string(), !oldest.is_empty()),
+        LogGtids::Off => (String::new(), !facts.binlog_start().file.ends_with(".000001")),
+    };
+    let end = if newest.is_empty() {
+        FirstStart::InFile(facts.binlog_end())
+    } else {
+        FirstStart::AfterGtids(newest)
+    };
+    Ok(match start {
+        MysqlStart::Earliest if has_purged => {
+            let begins = Some(read_file_start_time(endpoint, &facts.binlog_start()).await?);
+            Some(StartPoint::OldestLog { begins, end })
+        }
+        MysqlStart::Earliest => Some(StartPoint::OldestLog { begins: None, end }),
+        MysqlStart::Latest => Some(StartPoint::LogEnd(end)),
+        MysqlStart::Gtid(_) | MysqlStart::File { .. } => None,
+    })
 }
 
 async fn read_file_start_time(endpoint: &MysqlEndpoint, file: &BinlogCoordinates) -> Result<Timestamp, MysqlError> {

@@ -121,7 +121,7 @@ pub(crate) async fn open_binlog_stream(
         require_supported_binlog_format(config, &facts)?;
     }
     let fresh = from.is_none() || options.recovery == RecoveryOverride::FromSlot;
-    if fresh && config.start != MysqlStart::Earliest {
+    if fresh && matches!(config.start, MysqlStart::Gtid(_) | MysqlStart::File { .. }) {
         warn_of_prepared_xa(control).await;
     }
     let start_place = match &config.start {
@@ -291,8 +291,8 @@ async fn warn_of_prepared_xa(client: &mut MysqlClient) {
     match client.query("list prepared XA transactions", "XA RECOVER").await {
         Ok(prepared) if !prepared.is_empty() => tracing::warn!(
             transactions = prepared.len(),
-            "the server has prepared XA transactions; the rows that they wrote before this start are not published, \
-             even if the transactions commit later, unless a backfill waits for them"
+            "the server has prepared XA transactions; the rows that they wrote before `start` are not published, \
+             even if the transactions commit later"
         ),
         Ok(_) => {}
         // On MySQL, XA RECOVER needs an extra privilege, so a failure is expected.

@@ -7,6 +7,8 @@ use tailpost_core::report::error_text::one_line_excerpt;
 use tailpost_core::report::{diagnosis, log_failure};
 use tailpost_source::select::ChangeSelector;
 
+use crate::error::PostgresError;
+
 /// The maximum number of prefixes to warn about. An application that keeps inventing prefixes must not fill the memory
 /// or the log.
 const MAX_PREFIXES: usize = 100;
@@ -14,12 +16,28 @@ const MAX_SHOWN_CHARACTERS: usize = 200;
 
 /// The mistakes that a stream has already warned about.
 #[derive(Debug, Default)]
-pub(super) struct MessageMistakeWarnings {
+pub(crate) struct MessageMistakeWarnings {
+    /// Whether a prefix that differs from a selected one only in case is an error.
+    pub(crate) halts_at_other_case: bool,
     near_prefixes: HashSet<String>,
     has_non_transactional: bool,
 }
 
 impl MessageMistakeWarnings {
+    /// Fails for a prefix that is not selected, but would be in another case. Other near prefixes may be another pipeline's.
+    pub(super) fn refuse_other_case(&self, prefix: &str, selector: &ChangeSelector) -> Result<(), PostgresError> {
+        match selector
+            .pattern_in_other_case(prefix)
+            .filter(|_| self.halts_at_other_case)
+        {
+            Some(selected) => Err(PostgresError::PrefixCase {
+                prefix: one_line_excerpt(prefix.as_bytes()),
+                selected: selected.to_string(),
+            }),
+            None => Ok(()),
+        }
+    }
+
     /// Warns once for each prefix that is nearly a selected one.
     #[cold]
     pub(super) fn warn_of_similar_prefix(&mut self, prefix: &str, selector: &ChangeSelector) {

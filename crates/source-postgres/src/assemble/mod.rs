@@ -72,7 +72,7 @@ pub(crate) struct PgoutputAssembler {
     /// The message to apply again after the lookup is answered, with its start LSN and send time.
     deferred: Option<(Lsn, i64, Bytes)>,
     prefixes: HashMap<Box<str>, Option<Arc<str>>>,
-    mistakes: MessageMistakeWarnings,
+    pub(crate) mistakes: MessageMistakeWarnings,
     position: PostgresPosition,
     /// The comparison with the log before the position; `None` once that log is recognised.
     recognition: Option<SameLogCheck>,
@@ -389,6 +389,7 @@ impl PgoutputAssembler {
                 content,
             } => {
                 if let Some(index) = self.assign_change_index(lsn, "a transactional message")? {
+                    self.refuse_prefix_in_other_case(prefix)?;
                     self.emit_or_skip_logical_message(lsn, Some(index), sent_us, prefix, content);
                     self.advance_past_change(lsn, index);
                 }
@@ -399,6 +400,9 @@ impl PgoutputAssembler {
                 prefix,
                 content,
             } => {
+                if lsn > self.position.base {
+                    self.refuse_prefix_in_other_case(prefix)?;
+                }
                 if self.advance_past_message_if_new(lsn, received)? {
                     self.emit_or_skip_logical_message(lsn, None, sent_us, prefix, content);
                 }
@@ -656,6 +660,13 @@ impl PgoutputAssembler {
 
     fn count_skipped(&mut self, reason: SkipReason) {
         self.skipped.add(reason, 1);
+    }
+
+    fn refuse_prefix_in_other_case(&self, prefix: &str) -> Result<(), PostgresError> {
+        if self.prefixes.contains_key(prefix) {
+            return Ok(());
+        }
+        self.mistakes.refuse_other_case(prefix, &self.selector)
     }
 
     fn intern_prefix_if_selected(&mut self, prefix: &str) -> Option<Arc<str>> {

@@ -14,9 +14,10 @@ use tailpost_clients::tls;
 use tailpost_config as config;
 use tailpost_core::report::{Failure, RecoveryAction, log_failure};
 use tokio_postgres::config::TargetSessionAttrs;
+use tokio_postgres::error::SqlState;
 
 use super::client::ReplicationClient;
-use super::control::{ControlConnection, SlotFacts, check_target_session_attrs};
+use super::control::{ControlConnection, SlotFacts, check_target_session_attrs, column_value, first_cell};
 use super::managed;
 use crate::OLDEST_VERSION;
 use crate::error::PostgresError;
@@ -34,6 +35,7 @@ pub(crate) struct UsableServerSearch<'a> {
     several: bool,
     /// The DSN has more than one server, and does not ask for a standby.
     prefers_primary: bool,
+    needs_sender: bool,
     untried: VecDeque<CandidateServer>,
     /// The error to report if no server is usable.
     failure: Option<PostgresError>,
@@ -54,6 +56,8 @@ pub(crate) struct ConnectedServer {
     pub(crate) slot: Option<SlotFacts>,
 }
 
+type ServerAndSender = (ConnectedServer, Result<ReplicationClient, PostgresError>);
+
 impl<'a> UsableServerSearch<'a> {
     pub(crate) fn new(config: &'a Arc<config::PostgresSourceConfig>) -> Result<Self, PostgresError> {
         let endpoints = PostgresEndpoint::list_from_dsn(&config.dsn);
@@ -69,6 +73,7 @@ impl<'a> UsableServerSearch<'a> {
             several: endpoints.len() > 1,
             prefers_primary: endpoints.len() > 1 && prefers_primary(&config.dsn),
             untried: session_attrs_to_try(&config.dsn).into_iter().flat_map(round).collect(),
+            needs_sender: true,
             failure: None,
         })
     }
@@ -78,6 +83,17 @@ impl<'a> UsableServerSearch<'a> {
     /// # Errors
     /// No server is left, or a server failed in a way that trying another cannot fix.
     pub(crate) async fn connect_to_next(&mut self) -> Result<(ConnectedServer, ReplicationClient), PostgresError> {
+        let (reached, client) = self.find_next().await?;
+        Ok((reached, client?))
+    }
+
+    /// Like [`Self::connect_to_next`], but needs no free WAL sender on a primary. The pipeline's stream may have the last.
+    pub(crate) async fn connect_for_queries(mut self) -> Result<ConnectedServer, PostgresError> {
+        self.needs_sender = false;
+        Ok(self.find_next().await?.0)
+    }
+
+    async fn find_next(&mut self) -> Result<ServerAndSender, PostgresError> {
         while let Some(candidate) = self.untried.pop_front() {
             match Box::pin(self.connect_and_inspect(&candidate)).await {
                 Ok(reached) => return Ok(reached),
@@ -110,10 +126,7 @@ impl<'a> UsableServerSearch<'a> {
     }
 
     /// Connects to a server, checks its settings, and reads its identity and the slot's state.
-    async fn connect_and_inspect(
-        &self,
-        candidate: &CandidateServer,
-    ) -> Result<(ConnectedServer, ReplicationClient), PostgresError> {
+    async fn connect_and_inspect(&self, candidate: &CandidateServer) -> Result<ServerAndSender, PostgresError> {
         let config = self.config;
         let CandidateServer { endpoint, attributes } = candidate;
         let control = ControlConnection::connect(&config.dsn, endpoint, &self.tls).await?;
@@ -134,11 +147,13 @@ impl<'a> UsableServerSearch<'a> {
                 }
             })?;
         // Test the right to replicate by connecting, because managed services grant it in their own ways.
-        let mut client = match ReplicationClient::connect(&config.dsn, endpoint, &self.tls).await {
-            Ok(client) => client,
+        let (server, client) = match ReplicationClient::connect(&config.dsn, endpoint, &self.tls).await {
+            Ok(mut client) => (identify_system(&mut client).await?, Ok(client)),
+            Err(error) if !self.needs_sender && !in_recovery && lacks_free_sender(&error) => {
+                (identify_primary_by_sql(&control).await?, Err(error))
+            }
             Err(error) => return Err(managed::add_hosting_remedy(&control, error).await),
         };
-        let server = identify_system(&mut client).await?;
         let database = control.query_database_name().await?;
         let slot = control.query_slot(&config.slot).await?;
         match &slot {
@@ -188,6 +203,27 @@ fn prefers_primary(dsn: &config::PostgresDsn) -> bool {
 /// a promotion. Reading it would leave the slot on today's primary behind, which then keeps the log for ever.
 fn is_slot_of_former_primary(slot: &SlotFacts, server: &ClusterFacts, prefers_primary: bool) -> bool {
     slot.failover || prefers_primary && server.timeline > 1
+}
+
+fn lacks_free_sender(error: &PostgresError) -> bool {
+    matches!(error, PostgresError::Client(PostgresClientError::Server { source, .. })
+        if source.code == SqlState::TOO_MANY_CONNECTIONS.code())
+}
+
+async fn identify_primary_by_sql(control: &ControlConnection) -> Result<ClusterFacts, PostgresError> {
+    const ACTION: &str = "identify the server";
+    let sql = "SELECT system_identifier, ('x' || left(pg_walfile_name(pg_current_wal_lsn()), 8))::bit(32)::int4 \
+               FROM pg_control_system()";
+    let rows = control.query_rows(ACTION, sql, &[]).await?;
+    let system_identifier = first_cell::<i64>(&rows, ACTION)?.cast_unsigned();
+    let timeline = column_value::<i32>(&rows[0], 1, ACTION)?.cast_unsigned();
+    let history = (timeline <= 1).then(TimelineHistory::default);
+    Ok(ClusterFacts {
+        system_identifier,
+        timeline,
+        log_end: control.query_log_end().await?,
+        history: history.ok_or_else(|| "the server has no free WAL sender".to_owned()),
+    })
 }
 
 pub(crate) async fn identify_system(client: &mut ReplicationClient) -> Result<ClusterFacts, PostgresError> {

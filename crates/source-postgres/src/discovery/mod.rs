@@ -22,10 +22,13 @@ use tailpost_source::{SourceError, SqlDialect};
 use tokio_postgres::error::SqlState;
 
 use super::OLDEST_VERSION;
-use super::connection::control::{ControlConnection, check_target_session_attrs, column_value, quote_identifier};
+use super::connection::control::{
+    ControlConnection, check_target_session_attrs, column_value, first_cell, quote_identifier,
+};
 use super::error::PostgresError;
 use super::moving_rows::UpdatedPartitionKey;
 use super::publication::catalog::GENERATED_COLUMNS;
+use super::unique_indexes::query_unique_indexes;
 
 /// `$1` says whether the log can have stored generated columns. A domain counts as its base type.
 const COLUMNS: &str = "
@@ -182,6 +185,14 @@ impl DatabaseDiscovery for PostgresDiscovery {
 
     async fn read_sample_rows(&mut self, table: &mut FoundTable) -> Result<(), SourceError> {
         const LENGTH: usize = FoundColumn::SAMPLE_LENGTH;
+        const ACTION: &str = "find the table";
+        let sql = "SELECT c.oid FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace WHERE nspname = $1 AND relname = $2";
+        let rows = self
+            .control
+            .query_rows(ACTION, sql, &[&table.schema, &table.name])
+            .await?;
+        let indexes = query_unique_indexes(&self.control, &[first_cell(&rows, ACTION)?]).await?;
+        table.unique_indexes = indexes.into_values().flatten().collect();
         let query = table.sample_rows_sql(quote_identifier, |column, stored_as| match stored_as {
             StoredType::Binary => format!("translate(encode(substr({column}, 1, {LENGTH}), 'base64'), chr(10), '')"),
             _ => format!("left({column}::text, {LENGTH})"),

@@ -16,12 +16,13 @@ use tokio_postgres::error::SqlState;
 use super::PostgresDiscovery;
 use crate::admin_sql::{BREAK, do_block, wrap_long_lines};
 use crate::connection::client::ReplicationClient;
-use crate::connection::control::{column_value, first_cell, quote_identifier, quote_literal};
+use crate::connection::control::{SLOTS_FOLLOW, column_value, first_cell, quote_identifier, quote_literal};
 use crate::connection::managed;
 use crate::connection::managed::SET_WAL_LEVEL;
 use crate::error::PostgresError;
 use crate::publication::PublicationCoverage;
 use crate::publication::admin_setup::{PublicationSetup, quote_roles};
+use crate::publication::readers::query_slot_readers;
 use crate::start::wal_level;
 
 const ACTION: &str = "find out what the database lacks";
@@ -103,11 +104,14 @@ impl PostgresDiscovery {
 
         setup.begin_section(HANDOVER);
         setup.add(publication.hand_over, publication.is_missing);
-        setup.existing_slot = self
-            .control
-            .query_slot(&config.slot)
-            .await?
-            .map(|_| config.slot.clone());
+        let has_slot = self.control.query_slot(&config.slot).await?.is_some();
+        let mut is_slot_used = has_slot;
+        if let OutboxPlan::New(_) = outbox {
+            plan_slot(&config.slot, has_slot, &mut setup);
+            let readers = query_slot_readers(&self.control).await?;
+            is_slot_used &= readers.iter().any(|reader| reader.slot() == config.slot);
+        }
+        setup.existing_slot = is_slot_used.then(|| config.slot.clone());
         Ok(setup)
     }
 
@@ -253,12 +257,37 @@ END",
             return Ok(());
         }
         setup.other_steps.push(diagnosis!(
-            "once tailpost logs `streaming`, emit as the role {}: SELECT outbox.emit('Order', '42', 'Placed', \
+            "once the slot exists, emit as the role {}: SELECT outbox.emit('Order', '42', 'Placed', \
              '{{\"total\": 99}}')",
             quote_identifier(new.app_role.as_deref().unwrap_or(database_owner))
         ));
         Ok(())
     }
+}
+
+/// A message is in no table, so only a slot that exists before it can keep it.
+fn plan_slot(slot: &str, exists: bool, setup: &mut ServerSetup) {
+    setup.begin_section(&format!(
+        "4. As a role with REPLICATION, outside any transaction or migration.
+-- The slot keeps the server's WAL until tailpost has read the events in it. Limit that WAL:
+--   ALTER SYSTEM SET max_slot_wal_keep_size = '10GB'; SELECT pg_reload_conf();
+-- If the pipeline will not run, drop the slot:
+--   SELECT pg_drop_replication_slot('{slot}');"
+    ));
+    // The server would refuse a transaction that has written only after it has reserved the slot.
+    let block = format!(
+        "DECLARE slot name := '{slot}';
+BEGIN
+  IF pg_current_xact_id_if_assigned() IS NOT NULL THEN RAISE active_sql_transaction;
+  ELSIF current_setting('server_version_num')::int < {SLOTS_FOLLOW}
+  THEN PERFORM pg_create_logical_replication_slot(slot, 'pgoutput');
+  ELSE PERFORM pg_create_logical_replication_slot(slot, 'pgoutput', failover => true); END IF;
+EXCEPTION WHEN duplicate_object THEN NULL;
+WHEN active_sql_transaction OR insufficient_privilege OR object_not_in_prerequisite_state THEN
+  RAISE WARNING 'To do: run section 4 again, or start tailpost, before any event: %', SQLERRM;
+END"
+    );
+    setup.add(do_block(&block), !exists);
 }
 
 /// `tailpost check` and a backfill read the table.

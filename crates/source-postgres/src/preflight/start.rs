@@ -57,13 +57,24 @@ pub(super) async fn add_slot_findings(
             wanted.start = ownership_check.choose_start_in_slot(slot, &admission, connect).await?;
             findings.extend((config.start == PostgresStart::Latest && wanted.start != PostgresStart::Latest).then(|| {
                 let text = "`latest`, but the slot exists and there is no checkpoint: the events that the slot holds are \
-                            published, unless the start has --accept-gap or the slot is older than the publication";
+                            published, unless the start has --accept-gap";
                 Finding::warning("start", text)
             }));
         }
-        // Without a slot, the notice would repeat the warning about the publication's owner.
-        if from.is_none() && reader.is_none() && (slot.is_some() || coverage.missing_handover_warning().is_none()) {
-            let notice = notice::no_checkpoint_notice(config, &coverage, &admission, slot, wanted.start);
+        let first_start = match (from, reader) {
+            (None, None) => ownership_check.find_first_start(slot, &admission).await?,
+            _ => None,
+        };
+        if let Some(point) = &first_start {
+            findings.extend(ownership_check.identity.check_first_start(point).await);
+        }
+        let is_explained = match slot {
+            Some(_) => first_start.is_some() || admission.has_run.is_none() && ownership_check.is_slot_from_setup(),
+            // The notice would repeat the warning about the publication's owner.
+            None => coverage.missing_handover_warning().is_some(),
+        };
+        if from.is_none() && reader.is_none() && !is_explained {
+            let notice = notice::no_checkpoint_notice(config, &coverage, &admission, slot);
             findings.extend(notice.map(|text| Finding::warning("checkpoint", text)));
         }
     }

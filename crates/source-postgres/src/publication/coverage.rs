@@ -1,9 +1,9 @@
 //! Compares the tables that the pipeline selects with the publication, at one moment.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashMap};
 
 use tailpost_config as config;
-use tailpost_config::{NamePattern, OutboxTable, Severity, SlotKind, UnsuitableColumn};
+use tailpost_config::{NamePattern, OutboxTable, Severity, SlotKind, UniqueIndex, UnsuitableColumn};
 use tailpost_core::event::SelectedAs;
 use tailpost_core::position::Lsn;
 use tailpost_core::report::{Diagnosis, Failure, diagnosis};
@@ -19,6 +19,7 @@ use crate::connection::control::{ControlConnection, quote_identifier};
 use crate::error::{PostgresError, USE_ADMINISTRATOR};
 use crate::moving_rows::UpdatedPartitionKey;
 use crate::pgoutput::relation::RelationName;
+use crate::unique_indexes::query_unique_indexes;
 
 #[derive(Debug)]
 pub(crate) struct PublicationCoverage<'a> {
@@ -32,6 +33,7 @@ pub(crate) struct PublicationCoverage<'a> {
     /// `None` if the publication is missing, or the pipeline selects no table.
     pub(super) rows: Option<PublicationCatalogRows>,
     updated_partition_keys: Vec<UpdatedPartitionKey>,
+    unique_indexes: HashMap<u32, Vec<UniqueIndex>>,
 }
 
 /// A table pattern for which no rows can arrive at present.
@@ -64,7 +66,9 @@ impl<'a> PublicationCoverage<'a> {
     ) -> Result<Self, PostgresError> {
         let catalog = MatchedRelations::read(control, selector).await?;
         let has_partitions = catalog.tables.iter().any(|table| table.partitioned);
+        let ids = Vec::from_iter(catalog.tables.iter().map(|table| table.oid));
         Ok(Self {
+            unique_indexes: query_unique_indexes(control, &ids).await?,
             config,
             selector,
             version: control.version(),
@@ -327,6 +331,7 @@ impl<'a> PublicationCoverage<'a> {
             }
         }
         self.report_unlogged_tables(&mut comparison);
+        self.report_unique_indexes(&mut comparison);
         comparison.warnings.extend(self.moving_row_warnings());
         let mut listed = self.tables_to_publish();
         for table in &listed {
@@ -346,6 +351,18 @@ impl<'a> PublicationCoverage<'a> {
             }));
         self.report_omitted_operations(&mut comparison);
         comparison
+    }
+
+    fn report_unique_indexes(&self, comparison: &mut TableCoverageResult) {
+        for table in &self.catalog.tables {
+            let selected = table.selected_own_or_ancestor_name(self.selector);
+            if let Some(name) = selected.filter(|name| self.is_outbox(name))
+                && let Some(indexes) = self.unique_indexes.get(&table.oid)
+            {
+                let outbox = OutboxTable::with_columns(NameCase::Sensitive, &name.schema, &name.name, &table.columns);
+                comparison.add_column_problems(self.config.outbox_fields.unique_index_problems(outbox, indexes));
+            }
+        }
     }
 
     fn moving_row_warnings(&self) -> BTreeSet<Diagnosis> {

@@ -54,6 +54,12 @@ pub(crate) async fn ensure_publication<'a>(
             }
         }
     }
+    if !again
+        && !config.slot_kind.is_temporary()
+        && let Some(refusal) = coverage.selected_table_findings().refusal
+    {
+        return Err(PostgresError::UnfitOutbox(refusal));
+    }
     if coverage.publication.is_none() {
         let statement = coverage.create_publication_sql()?;
         // A replay copies the slot of a pipeline that has run, and creates nothing whatever the file allows.

@@ -6,6 +6,7 @@
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
+use tailpost_config::PostgresSourceConfig;
 use tailpost_core::position::ReaderIdentity;
 use tailpost_stores::earlier_runs::{EarlierRunTrace, TraceOrigin};
 
@@ -90,13 +91,45 @@ pub(crate) async fn record_slot_reader(
     rewrite_publication_comment(control, &slot.publication, add_line).await
 }
 
-/// Removes the line of this slot. Our role must own the publication.
+fn first_start_line(slot: &str) -> String {
+    format!("tailpost first start: {slot}")
+}
+
+pub(crate) async fn has_first_start_line(
+    control: &ControlConnection,
+    config: &PostgresSourceConfig,
+) -> Result<bool, PostgresError> {
+    const ACTION: &str = "read the comment on the publication";
+    let sql = "SELECT FROM pg_publication WHERE pubname = $1 \
+               AND $2 = ANY (string_to_array(obj_description(oid, 'pg_publication'), chr(10)))";
+    let line = first_start_line(&config.slot);
+    let rows = control.query_rows(ACTION, sql, &[&config.publication, &line]).await?;
+    Ok(!rows.is_empty())
+}
+
+/// Our role must own the publication.
+pub(crate) async fn set_first_start_line(
+    control: &ControlConnection,
+    config: &PostgresSourceConfig,
+    is_set: bool,
+) -> Result<(), PostgresError> {
+    let own = first_start_line(&config.slot);
+    rewrite_publication_comment(control, &config.publication, |comment, _| {
+        let others = comment.lines().filter(|line| *line != own);
+        Vec::from_iter(others.chain(is_set.then_some(&*own))).join("\n")
+    })
+    .await
+}
+
+/// Removes the lines of this slot. Our role must own the publication.
 pub(crate) async fn forget_slot_reader(
     control: &ControlConnection,
     publication: &str,
     slot: &str,
 ) -> Result<(), PostgresError> {
-    let stays = |line: &&str| SlotReader::parse(line).is_none_or(|reader| reader.slot() != slot);
+    let stays = |line: &&str| {
+        *line != first_start_line(slot) && SlotReader::parse(line).is_none_or(|reader| reader.slot() != slot)
+    };
     rewrite_publication_comment(control, publication, |comment, _| {
         Vec::from_iter(comment.lines().filter(stays)).join("\n")
     })

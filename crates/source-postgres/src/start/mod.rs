@@ -1,6 +1,7 @@
 //! The checks and decisions before a replication stream starts.
 
 mod decision;
+mod first_start;
 pub(crate) mod log_end;
 pub(crate) mod long_wait;
 pub(crate) mod notice;

@@ -1,34 +1,32 @@
 //! Says what a start without a checkpoint cannot vouch for. The log and `tailpost check` use the same words.
 
 use tailpost_config as config;
-use tailpost_config::PostgresStart;
 use tailpost_core::report::{Diagnosis, diagnosis};
 
 use super::ownership::SlotAdmission;
 use crate::connection::control::SlotFacts;
 use crate::publication::PublicationCoverage;
 
-/// `start` is where the pipeline begins in `slot`. `None` for a first start that an earlier one would have prevented.
+/// `None` for a first start that an earlier one would have prevented.
 pub(crate) fn no_checkpoint_notice(
     config: &config::PostgresSourceConfig,
     coverage: &PublicationCoverage<'_>,
     admission: &SlotAdmission,
     slot: Option<&SlotFacts>,
-    start: PostgresStart,
 ) -> Option<Diagnosis> {
     let name = &config.slot;
     let publication = &config.publication;
     let Some(confirmed) = slot.and_then(|slot| slot.confirmed) else {
         return (!coverage.can_record_slot_reader()).then(|| {
             diagnosis!(
-                "this is a first start, because there is no checkpoint and no slot `{name}`: the pipeline sends the \
-                 log's events from now on. tailpost can leave no mark on publication `{publication}`, so only a \
+                "this is a first start, because there is no checkpoint and no slot `{name}`: the pipeline reads the \
+                 log from now on. tailpost can leave no mark on publication `{publication}`, so only a \
                  checkpoint that lasts can show that the slot was lost"
             )
         });
     };
-    Some(match (&admission.has_run, start) {
-        (Some(place), _) => {
+    Some(match &admission.has_run {
+        Some(place) => {
             let unknown = admission.reached.filter(|reached| *reached < confirmed).map(|reached| {
                 format!(". If somebody else has moved the slot, the events from {reached} to {confirmed} are missing")
             });
@@ -38,11 +36,7 @@ pub(crate) fn no_checkpoint_notice(
                 unknown.unwrap_or_default()
             )
         }
-        (None, PostgresStart::Latest) => diagnosis!(
-            "slot `{name}` is older than publication `{publication}`, so it cannot be read, and `start: latest` skips \
-             its events from {confirmed} up to now"
-        ),
-        (None, PostgresStart::Earliest | PostgresStart::Lsn(_)) => diagnosis!(
+        None => diagnosis!(
             "the pipeline has no checkpoint, and takes over slot `{name}` at {confirmed}. Nothing shows whose slot \
              that is"
         )

@@ -172,7 +172,10 @@ impl<'a> SlotOwnershipCheck<'a> {
         }
         // A slot that is older than the publication cannot be read.
         let obstacle = check_publication_predates_slot(self.control, connect, self.config, Lsn::ZERO).await?;
-        Ok(obstacle.map_or(PostgresStart::Earliest, |_| self.config.start))
+        obstacle.map_or(Ok(PostgresStart::Earliest), |_| {
+            let (slot, end) = (self.config.slot.clone(), self.server.log_end);
+            Err(PostgresError::LatestSkipsSlot { slot, end })
+        })
     }
 
     async fn query_slot_identity(self) -> Result<SlotIdentity, PostgresError> {

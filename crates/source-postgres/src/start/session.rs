@@ -15,6 +15,7 @@ use tailpost_source::select::ChangeSelector;
 use tailpost_source::{LogChannel, PositionOrTraces, RecoveryOverride, SourceError, checkpoint_to_source_position};
 
 use super::decision::{catch_up_with_copied_slot, describe_accepted_gap};
+use super::first_start::alert_while_slot_is_missing;
 use super::long_wait::{IdleConnection, StartStep};
 use super::ownership::{SlotAdmission, SlotOwnershipCheck};
 use super::same_log_check::SameLogCheck;
@@ -32,7 +33,7 @@ use crate::publication::age::check_publication_predates_slot;
 use crate::publication::{PublicationCoverage, readers};
 use crate::stream::socket::ReplicationSocket;
 use crate::stream::starter::ReplicationStarter;
-use crate::{PostgresSource, SlotReader, publication};
+use crate::{SlotReader, publication};
 
 /// A started replication stream, with its control connection.
 #[derive(Debug)]
@@ -59,10 +60,35 @@ pub(crate) struct StreamStart {
     /// Whether the stream starts at the slot's position although `start` is `latest`.
     pub(crate) is_against_start: bool,
     pub(crate) facts: DatabaseFacts,
+    may_alter_publication: bool,
+}
+
+/// What a start knows about the rows that the tables already have.
+struct RowsAtStart {
+    decision: Option<ExistingRowsDecision>,
+    /// Whether the start must still decide about the waiting rows.
+    is_first_start: bool,
+    /// Whether the checkpoint is in a backfill.
+    are_being_sent: bool,
 }
 
 /// Starts a stream on the first usable server of the DSN.
 pub(crate) async fn open_wal_stream(
+    source: &SlotReader,
+    selector: &ChangeSelector,
+    log: &mut LogChannel,
+) -> Result<PostgresConnection, SourceError> {
+    let may_lack_slot = !source.identity.is_temporary_reader() && !source.identity.has_checkpoint(log);
+    let status = log.source_status.clone();
+    let opening = Box::pin(open_on_first_usable_server(source, selector, log));
+    if may_lack_slot {
+        alert_while_slot_is_missing(&source.config, &status, opening).await
+    } else {
+        opening.await
+    }
+}
+
+async fn open_on_first_usable_server(
     source: &SlotReader,
     selector: &ChangeSelector,
     log: &mut LogChannel,
@@ -150,9 +176,8 @@ impl StreamOpener<'_> {
                 .await?;
             (beginning, ReplicationPhase::Holding(link))
         } else {
-            let rows = PostgresSource::new(self.config).into_rows();
             (
-                identity.load_start_position(&rows, log).await?,
+                identity.load_start_position(log).await?,
                 ReplicationPhase::Asking { client, has_checkpoint },
             )
         };
@@ -160,7 +185,7 @@ impl StreamOpener<'_> {
         // old end.
         reached.starter.server.log_end = reached.control.query_log_end().await?;
         let (link, mut start) = match self
-            .check_ownership_and_start_stream(&reached, replication, beginning)
+            .check_ownership_and_start_stream(&reached, replication, beginning, log)
             .await
         {
             Err(error)
@@ -248,6 +273,7 @@ impl StreamOpener<'_> {
         reached: &ConnectedServer,
         replication: ReplicationPhase,
         PositionOrTraces { from, traces }: PositionOrTraces,
+        log: &mut LogChannel,
     ) -> Result<(ReplicationSocket, StreamStart), SourceError> {
         let ownership_check = self.slot_ownership_check(reached);
         let admission = ownership_check
@@ -278,9 +304,37 @@ impl StreamOpener<'_> {
                 catch_up_with_copied_slot(from, &self.config.slot_kind, confirmed, reads_rows);
             }
         }
-        Ok(self
-            .ensure_slot_and_stream(reached, replication, from.as_ref(), admission, old_rows)
-            .await?)
+        let identity = &self.source.identity;
+        let first_start = match from {
+            None => {
+                ownership_check
+                    .find_first_start(reached.slot.as_ref(), &admission)
+                    .await?
+            }
+            Some(_) => None,
+        };
+        // A refusal must come before anything is created.
+        if let (Some(point), None) = (&first_start, &reached.slot) {
+            identity.judge_first_start(point, recovery).await?;
+        }
+        let rows = RowsAtStart {
+            decision: old_rows,
+            is_first_start: first_start.is_some(),
+            are_being_sent: reads_rows,
+        };
+        let (link, start) = self
+            .ensure_slot_and_stream(reached, replication, from.as_ref(), admission, rows)
+            .await?;
+        // The new slot has waited for the open transactions, and lacks their rows.
+        if let Some(point) = &first_start {
+            log.batches.owes_waiting_rows = identity.judge_first_start(point, recovery).await?.is_some();
+            if !log.batches.owes_waiting_rows {
+                ownership_check
+                    .remove_first_start_note(start.may_alter_publication)
+                    .await?;
+            }
+        }
+        Ok((link, start))
     }
 
     /// Checks the publication and the slot, creates them if they are missing, and starts the stream unless it already
@@ -291,14 +345,23 @@ impl StreamOpener<'_> {
         mut replication: ReplicationPhase,
         from: Option<&PostgresPosition>,
         admission: SlotAdmission,
-        old_rows: Option<ExistingRowsDecision>,
+        rows: RowsAtStart,
     ) -> Result<(ReplicationSocket, StreamStart), PostgresError> {
         let config = self.config;
         let recovery = admission.approved_start.recovery;
         let ConnectedServer { starter, slot, .. } = reached;
         let is_first = from.is_none() && admission.has_run.is_none();
-        let preparing = self.prepare_publication(reached, &mut replication, is_first, &admission, old_rows);
+        let preparing = self.prepare_publication(reached, &mut replication, is_first, &admission, rows.decision);
         let (coverage, risk) = Box::pin(preparing).await?;
+        let ownership_check = self.slot_ownership_check(reached);
+        let may_alter_publication = coverage.may_alter_publication();
+        if rows.is_first_start {
+            ownership_check.write_first_start_note(may_alter_publication).await?;
+        } else if !rows.are_being_sent {
+            ownership_check.remove_first_start_note(may_alter_publication).await?;
+        }
+        let is_own_new_slot =
+            slot.is_some() && (rows.is_first_start || is_first && ownership_check.is_slot_from_setup());
         let mut wanted = self.start_settings(reached, recovery);
         if let (None, Some(slot)) = (from, slot) {
             let connect = Box::pin(ReplicationClient::connect(&config.dsn, &starter.endpoint, &starter.tls));
@@ -318,9 +381,9 @@ impl StreamOpener<'_> {
 
         let starting = self.start_as_planned(reached, replication, plan, &coverage, rereads);
         let (link, mut position, recognition) = Box::pin(starting).await?;
-        let is_unexplained = from.is_none() && gap.is_none() && !self.source.identity.is_temporary_reader();
-        let notice = is_unexplained
-            .then(|| notice::no_checkpoint_notice(config, &coverage, &admission, slot.as_ref(), wanted.start));
+        let is_unexplained =
+            from.is_none() && gap.is_none() && !is_own_new_slot && !self.source.identity.is_temporary_reader();
+        let notice = is_unexplained.then(|| notice::no_checkpoint_notice(config, &coverage, &admission, slot.as_ref()));
         for warning in notice.flatten().into_iter().chain(risk.map(Diagnosis::from)) {
             log_failure!(warn, warning);
         }
@@ -329,7 +392,7 @@ impl StreamOpener<'_> {
         if let Some(read_by) = position.read_by.as_mut().map(Arc::make_mut) {
             // After a gap, the slot may be another one with the same name.
             let created = &mut read_by.history.created_slots;
-            created.main = creates_slot || (created.main && gap.is_none());
+            created.main = creates_slot || is_own_new_slot || (created.main && gap.is_none());
         }
         self.register_as_slot_reader(reached, &coverage, &position).await;
         self.ensure_replay_slot(reached, &mut position, is_first).await;
@@ -344,6 +407,7 @@ impl StreamOpener<'_> {
             recovery,
             gap,
             left_out,
+            may_alter_publication,
             is_against_start: config.start == PostgresStart::Latest && wanted.start != PostgresStart::Latest,
             facts: DatabaseFacts {
                 encoding: starter.encoding,

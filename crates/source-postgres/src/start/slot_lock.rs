@@ -13,7 +13,6 @@ use tailpost_source::{LogChannel, PipelineIdentity, PositionOrTraces, SourceErro
 use tokio::time::{Instant, MissedTickBehavior, interval};
 use tokio_postgres::error::SqlState;
 
-use crate::PostgresSource;
 use crate::connection::control::{ControlConnection, is_slot_lost_or_at_risk};
 use crate::error::PostgresError;
 use crate::stream::socket::{ReplicationSocket, STATUS_INTERVAL};
@@ -38,8 +37,7 @@ pub(crate) async fn await_start_position(
     let mut timer = interval(STATUS_INTERVAL);
     timer.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let slot = config.slot.as_str();
-    let rows = PostgresSource::new(config).into_rows();
-    let beginning = identity.load_start_position(&rows, log);
+    let beginning = identity.load_start_position(log);
     tokio::pin!(beginning);
     loop {
         tokio::select! {

@@ -66,7 +66,7 @@ pub(crate) struct PostgresTableConnection {
 impl PostgresTableConnection {
     pub(crate) async fn connect(config: &config::PostgresSourceConfig) -> Result<Self, PostgresError> {
         let config = Arc::new(config.clone());
-        let (reached, _) = UsableServerSearch::new(&config)?.connect_to_next().await?;
+        let reached = UsableServerSearch::new(&config)?.connect_for_queries().await?;
         let ConnectedServer {
             starter,
             control,

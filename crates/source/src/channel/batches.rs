@@ -9,6 +9,7 @@ use tailpost_core::position::{HighestKeys, Horizon, Position};
 use tailpost_core::skip::SkipReason;
 use tailpost_core::status::{PipelineStatus, SourceEvidence};
 use tokio::sync::mpsc;
+use tokio_util::sync::CancellationToken;
 
 use super::checkpoint_echo::CheckpointEchoFilter;
 use super::horizons::{HorizonRecorder, HorizonWatch};
@@ -40,8 +41,11 @@ pub struct BatchSender {
     /// Whether the reader is a pipeline whose rows can fill a gap.
     pub records_horizons: bool,
     horizons: Option<HorizonRecorder>,
-    /// Whether this connection has skipped an event that the pipeline file no longer selects.
-    has_left_out: bool,
+    /// Cancelled at the first batch with an event that the pipeline file no longer selects. From then on, no batch is
+    /// handed over.
+    pub left_out: CancellationToken,
+    /// Whether a first start must send the rows that wait in the outboxes.
+    pub owes_waiting_rows: bool,
     /// Whether the batches go to a backfill instead of the relay.
     pub is_diverted: bool,
 }
@@ -63,7 +67,8 @@ impl BatchSender {
             is_pipeline: false,
             records_horizons: false,
             horizons: None,
-            has_left_out: false,
+            left_out: CancellationToken::new(),
+            owes_waiting_rows: false,
             is_diverted: false,
         }
     }
@@ -106,7 +111,6 @@ impl BatchSender {
 
     /// Notes the position at which the next batch begins.
     pub(crate) fn set_start_position(&mut self, start: &Position) {
-        self.has_left_out = false;
         self.horizons = self
             .records_horizons
             .then(|| HorizonRecorder::new(start, self.last.as_ref()));
@@ -171,6 +175,9 @@ impl BatchSender {
     }
 
     fn hand_over(&mut self, room: mpsc::Permit<'_, LogBatch>, mut batch: LogBatch) {
+        if self.is_pipeline && (batch.skipped.count_for(SkipReason::LeftOut) > 0 || self.left_out.is_cancelled()) {
+            return self.left_out.cancel();
+        }
         self.annotate_filter_and_unpack_batch(&mut batch);
         let held_back = self
             .echo
@@ -210,7 +217,6 @@ impl BatchSender {
         if let Some(unpacker) = &mut self.unpacker {
             unpacker.unpack_batch_rows_into_events(batch);
         }
-        flag_excluded_events_in_position(&mut self.has_left_out, batch);
     }
 
     /// The position after the last batch sent. A new connection resumes there, so that no event is sent twice.
@@ -225,15 +231,5 @@ impl BatchSender {
     /// Tells the relay that no more batches will come.
     pub fn close(&mut self) {
         self.sender = None;
-    }
-}
-
-/// Makes the checkpoint say that the pipeline file has cost events, so that the alert outlasts this process.
-fn flag_excluded_events_in_position(has_left_out: &mut bool, batch: &mut LogBatch) {
-    if batch.skipped.count_for(SkipReason::LeftOut) > 0 && !std::mem::replace(has_left_out, true) {
-        tracing::warn!("an event was skipped, because the pipeline file no longer selects it");
-    }
-    if *has_left_out && let Some(read_by) = batch.end.reader_identity_mut() {
-        Arc::make_mut(read_by).history.has_left_out = true;
     }
 }

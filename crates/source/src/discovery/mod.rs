@@ -37,6 +37,7 @@ pub struct DiscoveredSourceSettings {
 }
 
 /// Where a new pipeline begins. It is never `latest`, which skips events whenever the checkpoint is lost.
+#[derive(Debug)]
 pub enum FirstStart {
     NewSlot,
     AfterGtids(String),
@@ -44,6 +45,18 @@ pub enum FirstStart {
     AtClusterTime(ClusterTime),
     /// The log's present end is unknown.
     WholeLog,
+}
+
+impl FirstStart {
+    /// The key `start` with this position, as one line of YAML; `None` if this is no position.
+    pub(crate) fn to_setting(&self) -> Option<String> {
+        match self {
+            Self::NewSlot | Self::WholeLog => None,
+            Self::AfterGtids(gtids) => Some(format!("start: {{gtid: '{gtids}'}}")),
+            Self::InFile(place) => Some(format!("start: {{file: '{}', pos: {}}}", place.file, place.pos)),
+            Self::AtClusterTime(time) => Some(format!("start: {{cluster_time: '{time}'}}")),
+        }
+    }
 }
 
 /// The work that an administrator must do before a pipeline can run.

@@ -1,6 +1,7 @@
 //! A table as the catalog describes it, in the same terms for all databases.
 
 use bytes::Bytes;
+use tailpost_config::UniqueIndex;
 use tailpost_core::report::Diagnosis;
 
 #[derive(Debug, Clone, Default)]
@@ -11,6 +12,8 @@ pub struct FoundTable {
     pub columns: Vec<FoundColumn>,
     /// The names of the generated columns that the log lacks.
     pub unlogged_columns: Vec<String>,
+    /// Read together with the samples.
+    pub unique_indexes: Vec<UniqueIndex>,
     /// Whether the table inherits from another table, which then stands for both.
     pub is_child: bool,
     /// Whether the samples are missing for lack of a privilege.

@@ -52,9 +52,13 @@ pub enum SourceError {
     },
     #[error("--dev does not run beside a real pipeline with the same name, and {0}")]
     RealPipeline(String),
-    /// A halt that `run --dev` waits out.
+    /// An obstacle that the pipeline waits out, such as a halt of `run --dev`.
     #[error("{}", .0.cause())]
     Awaited(Diagnosis),
+    /// The pipeline would skip events that nobody has told it to skip.
+    #[error("{cause}")]
+    #[remedy("{remedies}")]
+    Refused { cause: String, remedies: Remedies },
     /// A halt whose text has further advice.
     #[error("{}", text.cause())]
     Explained { text: Diagnosis, may_be_overtaken: bool },
@@ -82,6 +86,10 @@ impl SourceError {
             Self::TakenOver(_) | Self::LockLost => Fault::RETRY.of_setup().maybe_overtaken(),
             Self::Ended | Self::Awaited(_) => Fault::RETRY.of_setup(),
             Self::FlagUsed { .. } | Self::RealPipeline(_) => Fault::HALT,
+            Self::Refused { .. } => Fault {
+                has_whole_remedy: true,
+                ..Fault::HALT
+            },
             &Self::Explained { may_be_overtaken, .. } => Fault {
                 may_be_overtaken,
                 ..Fault::HALT
@@ -95,6 +103,7 @@ impl SourceError {
             Self::Table(error) => error.remedies(),
             Self::Ownership(error) => error.remedies(),
             Self::TakenOver(cause) => cause.remedies(),
+            Self::Refused { remedies, .. } => remedies.clone(),
             _ => Remedies::default(),
         }
     }

@@ -59,6 +59,8 @@ pub enum TableError {
     #[error("`where` or `tables` of `start.backfill` has changed in the middle of the backfill")]
     #[remedy("{}", self.remedies())]
     OtherChoice,
+    #[error("{}", .0.cause())]
+    AmbiguousOrder(Diagnosis),
     #[error("`{pattern}` in `start.backfill.tables` matches no table that the source selects")]
     #[remedy("correct the name")]
     NoTable { pattern: String },
@@ -69,13 +71,17 @@ pub enum TableError {
     #[remedy("{}", self.remedies())]
     Abandoned,
     #[error(
-        "the rows that were read differ by {rows} from those that the same snapshot counted, so some may be missing"
+        "the rows that were read differ by {rows} from those that were counted, so some were deleted or changed before \
+         they were sent"
     )]
     #[remedy("{}", self.remedies())]
     Unread { rows: u64 },
     #[error("the DSN's user cannot see table `{table}`, so its rows cannot be read")]
     #[remedy("{}", self.remedies())]
     Hidden { table: String },
+    #[error("the DSN's user may not read all rows of `{table}`")]
+    #[remedy("run {grant}")]
+    Denied { table: String, grant: String },
     #[error("table `{table}` was renamed or dropped before all its rows were read")]
     #[remedy("{}", self.remedies())]
     Gone { table: String },
@@ -189,6 +195,8 @@ impl TableError {
             | Self::DerivedIds { .. }
             | Self::NoTime { .. }
             | Self::Unordered { .. }
+            | Self::AmbiguousOrder(_)
+            | Self::Denied { .. }
             | Self::NullInOrder { .. }
             | Self::NoTable { .. }
             | Self::NoGtids
@@ -232,7 +240,7 @@ impl TableError {
                 .with_accept_gap("or start once with --accept-gap to leave out the remaining rows"),
             Self::Unread { .. } => remedies
                 .with_from_slot(
-                    "make sure that `start.backfill.where` always chooses the same rows, and start once with \
+                    "restore the rows, or make `start.backfill.where` always choose the same ones, and start once with \
                      --from-slot to begin the backfill anew",
                 )
                 .with_accept_gap("--accept-gap goes on without those rows"),

@@ -221,12 +221,12 @@ impl ApprovedStart {
     fn removed_patterns_warning(&self) -> Option<Diagnosis> {
         self.has_removed_patterns().then(|| {
             diagnosis!(
-                "a table or prefix was removed from the pipeline file: it leaves out {}, whose events are skipped",
+                "a table or prefix was removed from the pipeline file: it leaves out {}, whose next event halts the \
+                 pipeline",
                 self.left_out
             )
             .with_remedy(format!(
-                "select them again; `tailpost replay` can send the skipped events while a table or a kept log has \
-                 them. To give them up, start once with --accept-gap, or {}",
+                "select them again. To give their events up, start once with --accept-gap, or {}",
                 self.to_confirm
             ))
         })

@@ -7,15 +7,15 @@ use tailpost_core::position::{Position, ReaderIdentity, SlotIdentity};
 use tailpost_core::report::finding::Finding;
 use tailpost_core::report::shell::quote_for_shell;
 use tailpost_core::report::{Diagnosis, Failure, diagnosis};
-use tailpost_stores::earlier_runs::{EarlierRunTrace, StateFileKind, TraceOrigin};
+use tailpost_stores::earlier_runs::{EarlierRunTrace, OneLineStateFile, StateFileKind, TraceOrigin};
 
 use super::{OwnerEvidence, PipelineIdentity, ReaderRole};
 use crate::error::{Remedies, RemedyKind};
 use crate::{OwnershipError, RecoveryOverride};
 
 /// Advice for a position in `start`. Another server can have the same position by chance, so a first start gives it too.
-pub const START_OF_OTHER_SERVER: &str = "the setting `start` was written for another server, replace it: `start: \
-                                                latest` sends only new events, and `start: earliest` all that the log has";
+pub const START_OF_OTHER_SERVER: &str =
+    "the setting `start` was written for another server, remove it, or run `tailpost init` for this one";
 
 /// The traces that concern a pipeline. In both lists, the furthest position comes first.
 #[derive(Debug, Default)]
@@ -130,6 +130,11 @@ impl PipelineIdentity {
         }
     }
 
+    /// `None` for a reader beside the pipeline.
+    pub fn state_file(&self, kind: StateFileKind) -> Option<OneLineStateFile> {
+        Some(self.role.context()?.traces.state_file(kind))
+    }
+
     /// Notes that the instance for which this one stands by has a position, so that no later start here is a first start.
     pub fn note_run_of_other_instance(&self) {
         self.write_state_file_for_later_starts(StateFileKind::StoodBy, "another instance of this pipeline has run");
@@ -212,6 +217,10 @@ impl PipelineIdentity {
     /// directory.
     pub fn checkpoint_loss_risk_warning(&self, has_checkpoint: bool) -> Option<Finding> {
         let traces = &self.role.context()?.traces;
+        // Such a start is refused if it may skip events.
+        if traces.pipeline.backfill.is_none() && !traces.pipeline.source.server_keeps_position() {
+            return None;
+        }
         let has_no_copy = traces.pipeline.checkpoint != CheckpointConfig::File && !traces.has_checkpoint_copy();
         let why = traces
             .why_state_folder_is_temporary()

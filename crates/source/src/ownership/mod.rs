@@ -13,11 +13,11 @@ mod remedies;
 pub mod testing;
 #[cfg(test)]
 mod tests;
-mod unsent_rows;
+pub mod waiting_rows;
 
 use std::io::IsTerminal;
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
@@ -37,7 +37,7 @@ use tailpost_core::scope::Scope;
 use tailpost_core::status::SourceStatus;
 use tailpost_stores::earlier_runs::{EarlierRunSearch, FoundTraces, StateFileKind};
 use tokio::time::timeout;
-pub use unsent_rows::UnsentRows;
+use waiting_rows::FirstStartJudge;
 
 use super::{LogChannel, RecoveryOverride, SourceError};
 
@@ -59,7 +59,7 @@ pub struct PipelineIdentity {
     next_use: Mutex<Option<u32>>,
     /// Whether the log has said that the last checkpoint had other destinations.
     has_told_destination: AtomicBool,
-    has_counted_old_rows: AtomicBool,
+    judge: Option<FirstStartJudge>,
     /// `None` without a cleanup, and after the first connection that may read.
     give_up: Mutex<Option<DeleteUnpublishedTrigger>>,
 }
@@ -170,7 +170,7 @@ impl PipelineIdentity {
             bare_ids: Arc::default(),
             next_use: Mutex::default(),
             has_told_destination: AtomicBool::new(false),
-            has_counted_old_rows: AtomicBool::new(false),
+            judge: None,
             give_up: Mutex::default(),
         }
     }
@@ -274,11 +274,7 @@ impl PipelineIdentity {
     }
 
     /// Gets the start position as [`LogChannel::resolve_start_position`] does. Without one, searches for traces of earlier runs.
-    pub async fn load_start_position(
-        &self,
-        rows: &dyn UnsentRows,
-        log: &mut LogChannel,
-    ) -> Result<PositionOrTraces, SourceError> {
+    pub async fn load_start_position(&self, log: &mut LogChannel) -> Result<PositionOrTraces, SourceError> {
         let beginning = self
             .position_or_earlier_run_traces(log.resolve_start_position().await?)
             .await;
@@ -288,11 +284,6 @@ impl PipelineIdentity {
                 place = place,
                 "the pipeline has no checkpoint, and a place that could show an earlier start cannot be read"
             );
-        }
-        if let (None, Some(context)) = (&beginning.from, self.role.context())
-            && !self.has_counted_old_rows.swap(true, Ordering::Relaxed)
-        {
-            unsent_rows::warn_of_unsent_rows(rows, &context.traces.pipeline).await;
         }
         Ok(beginning)
     }

@@ -28,6 +28,22 @@ impl PipelineIdentity {
         }
     }
 
+    /// The halt at an event that the pipeline file no longer selects. `position` is the last one before that event.
+    pub fn left_out_error(&self, position: Option<&Position>) -> SourceError {
+        let earlier = position.and_then(Position::reader_identity);
+        let left_out = earlier.map(|earlier| earlier.file.selected.difference(self.selected_patterns()));
+        let left_out = left_out.filter(|left_out| !left_out.is_empty());
+        SourceError::Refused {
+            cause: format!(
+                "the log has an event of {}, which the pipeline file no longer selects",
+                left_out.map_or_else(|| "a table or prefix".to_owned(), |left_out| left_out.to_string())
+            ),
+            remedies: Remedies::default()
+                .with_advice("select it again")
+                .with_accept_gap("to give up its events, start once with --accept-gap"),
+        }
+    }
+
     /// The command line's flag if it has no effect any more, and the number with which it would take effect.
     pub fn used_flag(&self) -> Option<(RecoveryFlag, u32)> {
         let next_use = *self.next_use.lock().unwrap_or_else(PoisonError::into_inner);

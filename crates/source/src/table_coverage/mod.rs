@@ -27,6 +27,8 @@ pub struct TableCoverageResult {
     pub tables: BTreeSet<String>,
     /// Problems that lose or damage events until an operator acts.
     pub faults: Vec<Diagnosis>,
+    /// One of the faults, for which a pipeline does not start.
+    pub refusal: Option<Diagnosis>,
     /// Mistakes in the pipeline file, for which `tailpost check` fails and a running pipeline only warns.
     pub mistakes: Vec<Diagnosis>,
     /// Limits that may be intended. Events still arrive.
@@ -41,6 +43,7 @@ impl TableCoverageResult {
     pub fn add_column_problems(&mut self, problems: Vec<ColumnProblem>) {
         for ColumnProblem { text, severity } in problems {
             match severity {
+                Severity::RefusesStart => self.faults.push(self.refusal.insert(text).clone()),
                 Severity::NotReady => self.faults.push(text),
                 Severity::FailsCheck => self.mistakes.push(text),
                 Severity::Warning => self.warnings.push(text),

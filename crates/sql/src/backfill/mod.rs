@@ -9,3 +9,4 @@ pub(crate) mod plan;
 pub(crate) mod preflight;
 mod replay;
 pub(crate) mod snapshot;
+pub(crate) mod waiting_rows;

@@ -2,10 +2,11 @@
 
 use std::sync::Arc;
 
+use tailpost_backfill::OrderRisk;
 use tailpost_config::TableFields;
 use tailpost_config::pipeline::find_column;
 use tailpost_core::event::SelectedAs;
-use tailpost_core::report::{Diagnosis, diagnosis};
+use tailpost_core::report::diagnosis;
 use tailpost_source::{SourceError, SqlDialect, TableError};
 
 use super::key_query::PAGE_ROWS;
@@ -69,7 +70,7 @@ impl RowOrder {
         table: &TableDescription,
         fields: &TableFields<'_>,
         wanted: &str,
-    ) -> Result<Option<Diagnosis>, SourceError> {
+    ) -> Result<Option<OrderRisk>, SourceError> {
         if let Some(at) = self.columns.iter().find(|at| table.columns[**at].follows_updates) {
             return Ok(Some(
                 diagnosis!(
@@ -78,7 +79,8 @@ impl RowOrder {
                     table.name,
                     table.table.columns[*at].name
                 )
-                .with_remedy("name other columns in `start.backfill.order_by`, or with --order-by for a replay"),
+                .with_remedy("name other columns in `start.backfill.order_by`, or with --order-by for a replay")
+                .into(),
             ));
         }
         let Some(telling) = self.telling.map(|count| &self.columns[..count]) else {
@@ -88,6 +90,7 @@ impl RowOrder {
         let aggregate = aggregate
             .map(|at| &table.columns[at])
             .filter(|column| column.usable_as != ColumnUse::Nothing);
+        let tied_in = aggregate.map(|_| self.names.join(", "));
         let (aggregate, counted, what) = match aggregate {
             Some(column) => (column.quoted.as_str(), "count(DISTINCT a)", "aggregates"),
             None => ("0", "coalesce(sum(n), 0)", "rows"),
@@ -118,14 +121,15 @@ impl RowOrder {
             table.quoted
         );
         let count = connection.query_number(table, &statement).await?;
-        Ok((count > 0).then(|| {
-            diagnosis!(
+        Ok((count > 0).then(|| OrderRisk {
+            tied_in,
+            text: diagnosis!(
                 "`{}` is read in the order of {}; for at least {count} {what}, that may not be the order in which the \
                  events were written",
                 table.name,
                 self.names.join(", ")
             )
-            .with_remedy("name a counter in `start.backfill.order_by`, or with --order-by for a replay")
+            .with_remedy("name a counter in `start.backfill.order_by`, or with --order-by for a replay"),
         }))
     }
 }

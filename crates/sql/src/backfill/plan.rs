@@ -1,11 +1,11 @@
 //! Decides which rows of which tables a backfill reads.
 
+use tailpost_backfill::OrderRisk;
 use tailpost_backfill::cursor_cipher;
 use tailpost_backfill::cursor_cipher::CursorCipher;
 use tailpost_config::NamePattern;
 use tailpost_core::event::SelectedAs;
 use tailpost_core::position::{BackfillScope, TableCursor, TiedRows};
-use tailpost_core::report::Diagnosis;
 use tailpost_source::backfill_plan::{BackfillPlan, BackfillPurpose, named_order};
 use tailpost_source::progress::table_progress::with_progress;
 use tailpost_source::{SourceError, TableError};
@@ -229,7 +229,7 @@ pub(crate) async fn check_order_ambiguity(
     plan: &BackfillPlan,
     connection: &mut TableConnection,
     planned: &TableToBackfill,
-) -> Result<Option<Diagnosis>, SourceError> {
+) -> Result<Option<OrderRisk>, SourceError> {
     let fields = plan.source.outbox_fields().fields_for_table(&planned.table.table);
     planned
         .order

@@ -1,4 +1,4 @@
-//! Looks at the rows that the tables already have: for `tailpost check` and for a first start.
+//! Looks at the rows that the tables already have, for `tailpost check`.
 
 use tailpost_backfill::ExistingRowsDecision;
 use tailpost_backfill::preflight::{BACKFILL, EXISTING, ExistingRowsCheck, describe_unsent_rows};
@@ -43,7 +43,7 @@ pub(crate) async fn check_existing_rows(
             "checking the backfill",
             plan_tables(plan, &mut connection, tables.clone(), scope, cursor).await?,
         ) {
-            findings.extend(check_table_for_backfill(plan, &mut connection, &planned).await?);
+            findings.extend(check_table_for_backfill(plan, &mut connection, &planned, cursor.is_some()).await?);
             others.retain(|table| table.name != planned.table.name);
         }
     }
@@ -57,28 +57,11 @@ pub(crate) async fn check_existing_rows(
     Ok(())
 }
 
-pub(crate) async fn count_unsent_rows(
-    mut connection: TableConnection,
-    tell: fn(String, String),
-) -> Result<(), SourceError> {
-    connection.limit_query_time().await?;
-    let copied = connection.list_tables_awaiting_copy().await?;
-    for table in connection.list_tables().await? {
-        if table.selection == SelectedAs::Outbox
-            && !copied.iter().any(|name| **name == *table.name)
-            && let Some(rows) = connection.describe_row_count(&table).await
-        {
-            tell(table.name.to_string(), rows);
-        }
-    }
-    connection.close().await;
-    Ok(())
-}
-
 async fn check_table_for_backfill(
     plan: &BackfillPlan,
     connection: &mut TableConnection,
     planned: &TableToBackfill,
+    has_begun: bool,
 ) -> Result<Vec<Finding>, SourceError> {
     let table = &planned.table;
     let remaining = planned.remaining_rows_sql_filter(&planned.after);
@@ -93,7 +76,9 @@ async fn check_table_for_backfill(
         Finding::good(EXISTING, format!("the backfill publishes {rows} of `{}`", table.name)),
         check_order_ambiguity(plan, connection, planned)
             .await?
-            .map_or(Finding::good(BACKFILL, order), |risk| Finding::warning(BACKFILL, risk)),
+            .map_or(Finding::good(BACKFILL, order), |risk| {
+                risk.into_finding(plan, has_begun)
+            }),
     ];
     if planned.is_masked && planned.seal.is_none() {
         let text = diagnosis!(
@@ -121,7 +106,7 @@ async fn check_existing_rows_of_new_table(
     let name = &stored.name;
     let is_new = old_rows.is_new_table(table.name_case, &table.schema, &table.name);
     let is_copied = is_copied && !old_rows.is_backfilled_or_skipped(&table.schema, &table.name);
-    if !is_new && !is_copied {
+    if !is_new && !is_copied || stored.selection == SelectedAs::Outbox && old_rows.is_left_to_first_start {
         return None;
     }
     let rows = connection.describe_row_count(stored).await?;

@@ -8,7 +8,7 @@ use async_trait::async_trait;
 use tailpost_backfill::log_redirect::BackfillChannels;
 use tailpost_backfill::row_sender::RowSender;
 use tailpost_backfill::{InsertIdentifier, LockWatch, Snapshot};
-use tailpost_core::event::Change;
+use tailpost_core::event::{Change, SelectedAs};
 use tailpost_core::position::{BackfillPosition, BackfillScope, LogHistory, RowIdentity};
 use tailpost_core::report::{diagnosis, log_failure};
 use tailpost_core::row::NameCase;
@@ -25,7 +25,7 @@ use crate::backfill::plan::{check_order_ambiguity, choose_tables, plan_table};
 use crate::{TableConnection, TableDescription};
 
 /// How long the wait for open transactions may take before a warning is logged.
-const LONG_WAIT_THRESHOLD: Duration = Duration::from_secs(5);
+pub(super) const LONG_WAIT_THRESHOLD: Duration = Duration::from_secs(5);
 
 /// The tables that remain to be read. [`Snapshot::list_rows`] plans them, and begins the server's snapshot.
 pub(crate) struct SqlSnapshot<'a> {
@@ -104,12 +104,17 @@ impl<'a> SqlSnapshot<'a> {
             .map(|cursor| cursor.table.to_string())
             .filter(|table| is_gone(table));
         let hidden = find_inaccessible_table_error(plan, &mut connection, &seen, scope).await?;
+        // The first start has already judged the outboxes that no backfill can read.
+        let hidden = hidden.filter(|_| !position.is_by_default);
         if let Some(gap) = hidden.or(gone.map(|table| TableError::Gone { table })) {
             diverted.fail_unless_gap_accepted(gap)?;
         }
         let copied = connection.list_tables_awaiting_copy().await?;
         let mut chosen = choose_tables(plan, seen, scope, cursor)?;
         chosen.retain(|table| !copied.iter().any(|name| **name == *table.name));
+        if position.is_by_default {
+            chosen.retain(|table| table.is_readable && table.require_readable_in_order().is_ok());
+        }
         Ok(Self {
             end: connection.query_log_end().await?,
             connection,
@@ -132,6 +137,10 @@ impl Snapshot for SqlSnapshot<'_> {
         self.chosen.len()
     }
 
+    fn has_captured_tables(&self) -> bool {
+        self.chosen.iter().any(|table| table.selection != SelectedAs::Outbox)
+    }
+
     fn insert_identifier(&self) -> InsertIdentifier {
         let tables = Arc::clone(&self.chosen);
         Box::new(move |change| identify_insert(&tables, change))
@@ -145,7 +154,7 @@ impl Snapshot for SqlSnapshot<'_> {
                 && start.refill.is_none()
                 && let Some(risk) = check_order_ambiguity(plan, connection, &planned).await?
             {
-                log_failure!(warn, risk);
+                risk.halt_or_warn(plan, start.is_by_default)?;
             }
             self.tables.push(planned);
         }

@@ -114,7 +114,7 @@ pub(crate) async fn survey_gap(
         let mut rows = count_rows_to_refill(&mut connection, past, &survey.before, &planned).await?;
         if planned.is_order_named {
             let ambiguity = check_order_ambiguity(&plan, &mut connection, &planned).await?;
-            rows.traits.order_ambiguity = ambiguity;
+            rows.traits.order_ambiguity = ambiguity.map(|risk| risk.text);
         }
         survey.outboxes.push(rows);
     }
@@ -274,7 +274,7 @@ pub(crate) async fn look_ahead(
         if is_named && past.pipeline.refill {
             for planned in plan_tables(&plan, &mut connection, vec![table.clone()], None, None).await? {
                 let ambiguity = check_order_ambiguity(&plan, &mut connection, &planned).await?;
-                traits.order_ambiguity = ambiguity;
+                traits.order_ambiguity = ambiguity.map(|risk| risk.text);
             }
         }
         let risks = find_risks_about_table(&mut connection, past, table).await?;

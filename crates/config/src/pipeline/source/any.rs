@@ -6,10 +6,11 @@ use tailpost_core::position::UnprefixedIdOutbox;
 use tailpost_core::report::{Diagnosis, diagnosis};
 use tailpost_core::scope::Scope;
 
+use crate::dsn::DatabaseDsn;
 use crate::outbox_fields::OutboxFields;
 use crate::pipeline::{
-    MongodbSourceConfig, MongodbStart, MysqlSourceConfig, MysqlStart, OnUpdate, PostgresSourceConfig, ProcessorConfig,
-    SharedStorage, StateTable,
+    MongodbSourceConfig, MongodbStart, MysqlSourceConfig, MysqlStart, OnUpdate, PostgresSourceConfig, PostgresStart,
+    ProcessorConfig, SharedStorage, StateTable,
 };
 use crate::syntax::pattern::NamePattern;
 
@@ -38,6 +39,30 @@ impl SourceConfig {
             Self::Mysql(mysql) => matches!(mysql.start, MysqlStart::Gtid(_) | MysqlStart::File { .. }),
             Self::Mongodb(mongodb) => matches!(mongodb.start, MongodbStart::At(_)),
         }
+    }
+
+    /// Makes a start without a checkpoint begin at the oldest log.
+    pub fn set_start_to_earliest(&mut self) {
+        match self {
+            Self::Postgres(postgres) => postgres.start = PostgresStart::Earliest,
+            Self::Mysql(mysql) => mysql.start = MysqlStart::Earliest,
+            Self::Mongodb(mongodb) => mongodb.start = MongodbStart::Earliest,
+        }
+    }
+
+    /// The DSN for a look at this schema.
+    pub fn dsn_for_schema(&self, schema: &str) -> DatabaseDsn {
+        let mut dsn = match self {
+            Self::Postgres(postgres) => DatabaseDsn::Postgres(Box::new(postgres.dsn.clone())),
+            Self::Mysql(mysql) => DatabaseDsn::Mysql(Box::new(mysql.dsn.clone())),
+            Self::Mongodb(mongodb) => DatabaseDsn::Mongodb(Box::new(mongodb.dsn.clone())),
+        };
+        match &mut dsn {
+            DatabaseDsn::Postgres(_) => {}
+            DatabaseDsn::Mysql(dsn) => dsn.database = Some(schema.to_owned()),
+            DatabaseDsn::Mongodb(dsn) => dsn.database = Some(schema.to_owned()),
+        }
+        dsn
     }
 
     /// Returns the source's name, used in the checkpoint, metrics and logs.

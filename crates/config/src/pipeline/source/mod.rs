@@ -149,8 +149,8 @@ fn define_max_message_bytes_key() -> ConfigKey<u64> {
 fn start_position_section<T: 'static>(value: fn() -> ConfigValueParser<T>) -> Section<T> {
     let start = value().with_default("earliest").named("start").with_description(
         "Where a pipeline [without a checkpoint](../operate/gaps.md#a-start-without-a-checkpoint) begins: at the \
-         oldest change in the slot, binlog or oplog, or at the log's end. A slot that exists is read from its position, even \
-         with `latest`.",
+         oldest change in the slot, binlog or oplog, or at the log's end. `latest` is refused if it may skip an event. A slot \
+         that exists is read from its position, even with `latest`.",
     );
     let synonym = value()
         .documented_as(ValueDescription::Anything)

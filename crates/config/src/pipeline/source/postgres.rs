@@ -59,7 +59,7 @@ impl PostgresSourceConfig {
     ///
     /// The hash keeps apart the names that differ only in punctuation or after the cut. It also keeps the slot of
     /// `orders-replay` apart from the replay slot of `orders`.
-    pub(crate) fn default_slot_and_publication_name(pipeline_name: &str) -> String {
+    pub fn default_slot_and_publication_name(pipeline_name: &str) -> String {
         /// With this length, the name of the replay slot still fits.
         const KEPT_CHARACTERS: usize = 38;
         let readable = pipeline_name.replace(['.', '-'], "_");

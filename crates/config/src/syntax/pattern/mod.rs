@@ -42,6 +42,10 @@ impl PrefixPattern {
         self.glob.matches(prefix)
     }
 
+    pub fn matches_in_any_case(&self, prefix: &str) -> bool {
+        self.glob.matches_with_case(NameCase::Insensitive, prefix)
+    }
+
     /// Whether a prefix that the pattern does not match was probably meant to match. Such a prefix differs by case,
     /// punctuation or a typing mistake, or has a further word after a pattern without wildcards.
     pub fn is_near_miss_for_prefix(&self, prefix: &str) -> bool {
@@ -54,7 +58,7 @@ impl PrefixPattern {
             }
             Some((head, _)) => {
                 let start: String = prefix.chars().take(head.chars().count()).collect();
-                self.glob.matches_with_case(NameCase::Insensitive, prefix.trim()) || is_near(&start, head)
+                self.matches_in_any_case(prefix.trim()) || is_near(&start, head)
             }
         }
     }

@@ -25,6 +25,7 @@ use crate::assemble::tables::{SYSTEM_SCHEMAS, TABLE_TYPES};
 use crate::connection::endpoint::MysqlEndpoint;
 use crate::connection::role::ReplicationStatus;
 use crate::connection::server::{ServerVariables, quote_literal, table_patterns_to_sql_condition};
+use crate::connection::unique_indexes::query_unique_indexes;
 use crate::error::MysqlError;
 use crate::history::schema;
 use crate::history::schema::TablePresence;
@@ -145,8 +146,12 @@ pub(crate) async fn check_selected_tables(
     );
     let names = Vec::from_iter(outboxes.iter().map(|table| table.schema_and_name()));
     let columns = outbox_columns::COLUMNS.run(client, &names).await?;
-    for (table, rows) in outboxes.into_iter().zip(columns) {
-        let problems = outbox_columns::find_column_problems(rows, &config.outbox_fields, selector.name_case(), table);
+    let indexes = query_unique_indexes(client, &names).await?;
+    for ((table, rows), mut indexes) in outboxes.into_iter().zip(columns).zip(indexes) {
+        // A table that keeps no rows has no conflicts.
+        indexes.retain(|_| table.engine.as_deref() != Some("BLACKHOLE"));
+        let fields = &config.outbox_fields;
+        let problems = outbox_columns::find_column_problems(rows, &indexes, fields, selector.name_case(), table);
         comparison.add_column_problems(problems);
     }
     for pattern in unselected_outbox_patterns(&config.outbox, config.dsn.database.as_deref(), selector.name_case()) {

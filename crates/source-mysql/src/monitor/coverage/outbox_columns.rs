@@ -1,6 +1,6 @@
 //! Reads the columns of an outbox table, and compares them with the pipeline file.
 
-use tailpost_config::{ColumnProblem, OutboxFields, OutboxTable, Severity, UnsuitableColumn};
+use tailpost_config::{ColumnProblem, OutboxFields, OutboxTable, Severity, UniqueIndex, UnsuitableColumn};
 use tailpost_core::report::diagnosis;
 use tailpost_core::row::NameCase;
 
@@ -21,6 +21,7 @@ pub(super) const COLUMNS: CatalogQuery = CatalogQuery {
 /// `rows` is the table's answer to [`COLUMNS`].
 pub(super) fn find_column_problems(
     rows: CatalogRows,
+    indexes: &[UniqueIndex],
     fields: &OutboxFields,
     name_case: NameCase,
     table: &ListedTable,
@@ -41,14 +42,15 @@ pub(super) fn find_column_problems(
     if columns.is_empty() {
         return Vec::new();
     }
-    fields.column_problems(OutboxTable {
-        schema,
-        name,
-        name_case,
-        columns: &columns,
-        unlogged: &[],
+    let outbox = OutboxTable {
         unsuitable: &unsuitable,
-    })
+        ..OutboxTable::with_columns(name_case, schema, name, &columns)
+    };
+    [
+        fields.column_problems(outbox),
+        fields.unique_index_problems(outbox, indexes),
+    ]
+    .concat()
 }
 
 fn zero_padded_column_warning(table: &ListedTable, name: &str, bytes: u32, nullability: &str) -> UnsuitableColumn {

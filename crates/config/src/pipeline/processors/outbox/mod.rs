@@ -118,9 +118,12 @@ keys! {
         tombstone_on_empty: bool = boolean().with_default(false),
         /// Makes an event `invalid` if it lacks its topic, aggregate type, aggregate id or event type.
         strict: bool = boolean().with_default(false),
-        /// The action for an [UPDATE](../operate/records.md#limits) of an outbox row, which is never an event.
+        /// The action for an [UPDATE](../operate/records.md#limits) of an outbox row, which is never an event. Any
+        /// value permits a [unique index](../application.md#unique-indexes) that can swallow events.
         on_update: OnUpdate =
             keyword_enum([("skip", OnUpdate::Skip), ("warn", OnUpdate::Warn), ("halt", OnUpdate::Halt)]).with_default("skip"),
+        // Whether the file sets `on_update`, or is DeltaForge's.
+        permits_unique_indexes: bool = crate::key::constant_section(false),
     }
 }
 
@@ -317,6 +320,7 @@ fn reject_keys_needing_connect_json(reader: &mut ConfigReader<'_>, _: &ConfigFie
 }
 
 fn remember_keys_for_later_checks(reader: &mut ConfigReader<'_>, _: &ConfigField<'_>, keys: &mut OutboxKeys) {
+    keys.permits_unique_indexes.value = Ok(keys.on_update.is_set() || reader.is_deltaforge_file());
     let facts = &mut reader.facts;
     // The next processor may use the same header names.
     facts.taken_headers.clear();

@@ -1,0 +1,92 @@
+//! Judges the unique indexes of an outbox table. An INSERT that conflicts with a row is in no log.
+
+use tailpost_core::report::diagnosis;
+
+use super::{ColumnProblem, OutboxFields, OutboxTable, Severity};
+use crate::column_names::{
+    is_sent_flag_name, is_status_name, matches_any_ignoring_affixes, may_be_sent_mark, name_contains_any_part,
+};
+use crate::lowercase_alphanumerics;
+use crate::pipeline::{EventIdField, MarksConfig, column_names_match_loosely};
+
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct UniqueIndex {
+    pub name: String,
+    /// The columns of the key.
+    pub columns: Vec<String>,
+    /// Whether the server gives each row a new value in one of these columns.
+    pub has_generated_id: bool,
+    /// The SQL of the index's condition, its expressions and its generated columns. It also names each column of the key
+    /// whose unset values conflict with each other.
+    pub expressions: String,
+    pub drop_sql: String,
+}
+
+impl UniqueIndex {
+    fn expressions_read(&self, column: &str) -> bool {
+        let outside_literals = self.expressions.split('\'').step_by(2);
+        let mut words = outside_literals.flat_map(|sql| sql.split(|c: char| !c.is_alphanumeric() && c != '_'));
+        // An index of the sent rows does not limit the waiting ones.
+        let is_of_sent_rows =
+            lowercase_alphanumerics(&self.expressions) == lowercase_alphanumerics(column) + "isnotnull";
+        words.any(|word| word.eq_ignore_ascii_case(column)) && !is_of_sent_rows
+    }
+
+    /// Whether the index holds only while this column shows a waiting row.
+    fn depends_on_mark_in(&self, column: &str) -> bool {
+        const WAITING: &str = "pending ispending waiting iswaiting unsent unpublished unprocessed";
+        let is_state =
+            is_status_name(column) || is_sent_flag_name(column) || matches_any_ignoring_affixes(column, WAITING);
+        let name = lowercase_alphanumerics(column);
+        let is_time = name.ends_with("at") || name.ends_with("on") || name_contains_any_part(column, "time date utc");
+        is_state && self.columns.iter().any(|key| key == column)
+            || (is_state || is_time && may_be_sent_mark(column)) && self.expressions_read(column)
+    }
+}
+
+impl OutboxFields {
+    /// A problem for each index that can swallow events. An index with the event's own id only drops duplicates.
+    pub fn unique_index_problems(&self, table: OutboxTable<'_>, indexes: &[UniqueIndex]) -> Vec<ColumnProblem> {
+        let processor = self.processor_for_table(table.name_case, table.schema, table.name);
+        let Some(processor) = processor.filter(|found| !found.permits_unique_indexes && found.layout.is_none()) else {
+            return Vec::new();
+        };
+        let is_id = |column: &String| {
+            matches_any_ignoring_affixes(column, "id uuid guid")
+                || matches!(&processor.id, EventIdField::Named(name) | EventIdField::Joined { name, .. }
+                    if column_names_match_loosely(name, column))
+        };
+        let is_of_poller = |index: &UniqueIndex, column: &str| {
+            let mut marked = self.marks.iter().flat_map(MarksConfig::columns);
+            let is_marked = marked.any(|name| column_names_match_loosely(name, column));
+            let is_event_data = processor.fields.iter().any(|field| field.reads_column(column));
+            is_marked && index.expressions_read(column) || !is_event_data && index.depends_on_mark_in(column)
+        };
+        let judge = |index: &UniqueIndex| {
+            let UniqueIndex { name, drop_sql, .. } = index;
+            let (severity, text) = match table.columns.iter().find(|column| is_of_poller(index, column)) {
+                Some(column) => (
+                    Severity::RefusesStart,
+                    diagnosis!(
+                        "has the unique index `{name}`, which depends on `{column}` and allows only one waiting row for \
+                         each value. An event that conflicts with that row is never sent"
+                    ),
+                ),
+                None => (
+                    Severity::Warning,
+                    diagnosis!(
+                        "has the unique index `{name}`. If the application ignores a conflict with it, or updates the \
+                         earlier row, that event is never sent"
+                    ),
+                ),
+            };
+            let remedy = format!(
+                "let the application insert a new row for each event, and run {drop_sql}. If a conflict only means a \
+                 duplicate, set `on_update: skip` in the outbox processor"
+            );
+            table.build_column_problem(severity, text.with_remedy(remedy))
+        };
+        let is_harmless = |index: &UniqueIndex| index.has_generated_id || index.columns.iter().any(is_id);
+        indexes.iter().filter(|index| !is_harmless(index)).map(judge).collect()
+    }
+}

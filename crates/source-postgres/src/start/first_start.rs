@@ -1,0 +1,125 @@
+//! Keeps a first start apart from the takeover of a slot, and raises an alert while the first slot is missing.
+//!
+//! A slot without a checkpoint counts as taken over, and then no waiting rows are sent. So a first start leaves a note
+//! before it creates the slot, and removes the note once it owes no rows. The note is a line of the publication's comment
+//! if tailpost may write that, and otherwise a state file.
+
+use std::time::Duration;
+
+use tailpost_clients::postgres::endpoint::PostgresEndpoint;
+use tailpost_clients::tls;
+use tailpost_config::{PostgresSourceConfig, PostgresStart};
+use tailpost_core::report::{Failure, RecoveryAction, diagnosis};
+use tailpost_core::status::SourceStatus;
+use tailpost_source::SourceError;
+use tailpost_source::ownership::waiting_rows::StartPoint;
+use tailpost_stores::earlier_runs::StateFileKind;
+use tokio::time::{sleep, timeout};
+
+use super::ownership::{SlotAdmission, SlotOwnershipCheck};
+use crate::connection::control::{ControlConnection, SlotFacts};
+use crate::error::PostgresError;
+use crate::publication::readers;
+
+/// An ordinary first start has its slot by then.
+const ALERT_DELAY: Duration = Duration::from_secs(2);
+const SLOT_QUERY_TIMEOUT: Duration = Duration::from_secs(3);
+
+impl SlotOwnershipCheck<'_> {
+    /// For a pipeline without a checkpoint. `None` unless this is a first start that must decide about the waiting rows.
+    pub(crate) async fn find_first_start(
+        self,
+        slot: Option<&SlotFacts>,
+        admission: &SlotAdmission,
+    ) -> Result<Option<StartPoint>, PostgresError> {
+        let is_stated = matches!(self.config.start, PostgresStart::Lsn(_));
+        if is_stated || admission.gap.is_some() || !self.identity.leaves_rows_undecided() {
+            return Ok(None);
+        }
+        let is_first = match slot {
+            None => admission.has_run.is_none(),
+            Some(_) => self.has_first_start_note().await?,
+        };
+        let is_latest = self.config.start == PostgresStart::Latest;
+        Ok(is_first.then_some(StartPoint::NewSlot { is_latest }))
+    }
+
+    async fn has_first_start_note(self) -> Result<bool, PostgresError> {
+        let file = self.identity.state_file(StateFileKind::FirstStart);
+        Ok(file.and_then(|file| file.read()).as_ref() == Some(&self.config.slot)
+            || readers::has_first_start_line(self.control, self.config).await?)
+    }
+
+    pub(crate) async fn write_first_start_note(self, may_alter_publication: bool) -> Result<(), PostgresError> {
+        if may_alter_publication {
+            return readers::set_first_start_line(self.control, self.config, true).await;
+        }
+        self.identity
+            .write_state_file_for_later_starts(StateFileKind::FirstStart, &self.config.slot);
+        Ok(())
+    }
+
+    pub(crate) async fn remove_first_start_note(self, may_alter_publication: bool) -> Result<(), PostgresError> {
+        let Some(file) = self.identity.state_file(StateFileKind::FirstStart) else {
+            return Ok(());
+        };
+        let _ = std::fs::remove_file(file.path);
+        if may_alter_publication && readers::has_first_start_line(self.control, self.config).await? {
+            readers::set_first_start_line(self.control, self.config, false).await?;
+        }
+        Ok(())
+    }
+
+    /// Whether the slot has the name that `init` gives it in the setup of a message outbox.
+    pub(crate) fn is_slot_from_setup(self) -> bool {
+        !self.config.outbox.prefixes.is_empty()
+            && self.config.slot == PostgresSourceConfig::default_slot_and_publication_name(self.identity.name())
+    }
+}
+
+/// Awaits the `opening` of a stream without a checkpoint, and raises `not_captured` if it waits without a slot. The first
+/// comparison of the tables ends that alert.
+pub(crate) async fn alert_while_slot_is_missing<T>(
+    config: &PostgresSourceConfig,
+    status: &SourceStatus,
+    opening: impl Future<Output = Result<T, SourceError>>,
+) -> Result<T, SourceError> {
+    let watching = async {
+        sleep(ALERT_DELAY).await;
+        update_alert(config, status).await;
+        std::future::pending().await
+    };
+    let opened = tokio::select! {
+        biased; // the watch never ends
+        opened = opening => opened,
+        never = watching => never,
+    };
+    match opened.as_ref().err().map(Failure::recovery_action) {
+        Some(RecoveryAction::Retry) => update_alert(config, status).await,
+        _ => status.set_uncaptured_tables(Vec::new()),
+    }
+    opened
+}
+
+async fn update_alert(config: &PostgresSourceConfig, status: &SourceStatus) {
+    if let Ok(Some(is_missing)) = timeout(SLOT_QUERY_TIMEOUT, Box::pin(is_slot_missing(config))).await {
+        let slot = &config.slot;
+        let text = diagnosis!("slot `{slot}` does not exist yet, so the server keeps no events for this pipeline")
+            .with_remedy("end the wait that `tailpost status` shows");
+        status.set_uncaptured_tables(Vec::from_iter(is_missing.then_some(text)));
+    }
+}
+
+/// `None` if a server does not answer.
+async fn is_slot_missing(config: &PostgresSourceConfig) -> Option<bool> {
+    let tls = tls::client_config(&config.dsn.ssl, tls::LIBPQ).ok()?;
+    for endpoint in PostgresEndpoint::list_from_dsn(&config.dsn) {
+        let control = ControlConnection::connect(&config.dsn, &endpoint, &tls).await.ok()?;
+        let slot = control.query_slot(&config.slot).await.ok()?;
+        // A slot has no position while it is being created.
+        if slot.is_some_and(|slot| slot.confirmed.is_some()) {
+            return Some(false);
+        }
+    }
+    Some(true)
+}

@@ -1,0 +1,320 @@
+//! Decides what a first start does with the events that were written before it: it skips only what the pipeline file
+//! tells it to skip.
+//!
+//! A source says where it would begin, a [`FirstStartJudge`] gathers the facts, and [`FirstStartFacts::decide`] does no I/O.
+
+use std::sync::Arc;
+
+use futures_util::future::BoxFuture;
+use jiff::Timestamp;
+use tailpost_config::Pipeline;
+use tailpost_core::position::RecoveryFlag;
+use tailpost_core::report::finding::Finding;
+use tailpost_core::report::{Diagnosis, Failure};
+use tailpost_core::row::Table;
+
+use super::PipelineIdentity;
+use crate::discovery::FirstStart;
+use crate::error::Remedies;
+use crate::{RecoveryOverride, SourceError, TableError};
+
+/// Looks at the outboxes and the targets, and decides. Only the commands can reach both.
+pub type FirstStartJudge = for<'a> fn(&'a Pipeline, &'a StartPoint) -> BoxFuture<'a, Result<RowsToSend, SourceError>>;
+
+/// The rows that a backfill must send, in words. `None` if no row waits, the log brings the rows, or the file decides.
+pub type RowsToSend = Option<String>;
+
+/// Where a first start begins, unless the file states a position.
+#[derive(Debug)]
+pub enum StartPoint {
+    NewSlot {
+        is_latest: bool,
+    },
+    /// The oldest binlog or oplog. `begins` is `None` if the server has dropped nothing of it.
+    OldestLog {
+        begins: Option<Timestamp>,
+        end: FirstStart,
+    },
+    LogEnd(FirstStart),
+}
+
+/// An outbox that has rows, or that cannot be read.
+#[derive(Debug)]
+pub struct OutboxWithRows {
+    pub name: String,
+    /// `None` if the rows cannot be read.
+    pub table: Option<Arc<Table>>,
+    /// Such as "20 rows".
+    pub count: String,
+    pub age: RowAge,
+    /// Why no backfill can send the rows.
+    pub obstacle: Option<Diagnosis>,
+}
+
+/// Compares an outbox's rows with a given time.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum RowAge {
+    AllNewer,
+    SomeOlder,
+    Unknown,
+}
+
+/// A poller's columns say that some rows were sent.
+#[derive(Debug)]
+pub struct SentRows {
+    pub columns: String,
+    /// The condition for the other rows; `None` if it is not known.
+    pub waiting: Option<String>,
+}
+
+#[derive(Debug, Default)]
+pub struct FirstStartFacts {
+    pub is_deltaforge_file: bool,
+    /// The rows' age is measured against the log's beginning if [`StartPoint::only_asks_for_lost_rows`], and otherwise
+    /// against an hour ago.
+    pub outboxes: Vec<OutboxWithRows>,
+    pub sent: Option<SentRows>,
+    /// Whether no target has ever had a record in a topic of the pipeline.
+    pub are_targets_empty: bool,
+    /// Whether the log may have a selected event before its end.
+    pub may_log_have_events: bool,
+}
+
+impl StartPoint {
+    /// DeltaForge's files have no key to skip rows, and must run as they are.
+    pub fn only_asks_for_lost_rows(&self, is_deltaforge_file: bool) -> bool {
+        is_deltaforge_file && matches!(self, Self::OldestLog { .. })
+    }
+}
+
+impl OutboxWithRows {
+    pub fn unreadable(name: &str, error: TableError) -> Self {
+        Self {
+            name: name.to_owned(),
+            table: None,
+            count: "rows".to_owned(),
+            age: RowAge::Unknown,
+            obstacle: Some(SourceError::from(error).describe_without_flags()),
+        }
+    }
+
+    fn describe(&self) -> String {
+        format!("{} of `{}`", self.count, self.name)
+    }
+}
+
+impl FirstStartFacts {
+    /// # Errors
+    /// The start is refused until the file decides.
+    pub fn decide(&self, point: &StartPoint) -> Result<RowsToSend, SourceError> {
+        if let StartPoint::LogEnd(end) = point {
+            let may_skip = self.may_log_have_events || !self.outboxes.is_empty();
+            return if may_skip { Err(refuse_latest(end)) } else { Ok(None) };
+        }
+        let only_lost_rows = point.only_asks_for_lost_rows(self.is_deltaforge_file);
+        let is_log_whole = matches!(point, StartPoint::OldestLog { begins: None, .. });
+        for outbox in &self.outboxes {
+            let reason = match (&outbox.obstacle, &self.sent) {
+                (Some(obstacle), _) if only_lost_rows && outbox.age == RowAge::SomeOlder => {
+                    format!("some are older than the log, and {}", obstacle.cause())
+                }
+                _ if only_lost_rows => continue,
+                (Some(obstacle), _) if outbox.table.is_none() || !is_log_whole => obstacle.cause().to_owned(),
+                (_, Some(sent)) => format!("another relay seems to mark sent rows in {}", sent.columns),
+                _ if matches!(point, StartPoint::NewSlot { is_latest: true }) => {
+                    "`start: latest` would skip them".to_owned()
+                }
+                _ if outbox.age != RowAge::AllNewer && !self.are_targets_empty => {
+                    "they may be older than an hour, and the target may have them from another relay".to_owned()
+                }
+                _ => continue,
+            };
+            return Err(self.refuse_rows(point, outbox, &reason));
+        }
+        let sent = Vec::from_iter(self.outboxes.iter().filter(|outbox| outbox.obstacle.is_none()));
+        Ok(match sent[..] {
+            [] => None,
+            [only] => Some(only.describe()),
+            _ => Some(format!("the rows of {} outboxes", sent.len())),
+        })
+    }
+
+    fn refuse_rows(&self, point: &StartPoint, outbox: &OutboxWithRows, reason: &str) -> SourceError {
+        let first = outbox.obstacle.as_ref().and_then(Diagnosis::remedy);
+        let first = first.map(|remedy| format!("{remedy}, and ")).unwrap_or_default();
+        let waiting = self.sent.as_ref().and_then(|sent| sent.waiting.as_deref());
+        let (which, backfill) = match waiting.filter(|_| self.outboxes.len() == 1) {
+            Some(condition) => {
+                let quoted = serde_json::json!(condition.replace('$', "$$"));
+                ("those that seem to wait", format!("{{where: {quoted}}}"))
+            }
+            None => ("them all", "true".to_owned()),
+        };
+        let remedies = Remedies::default().with_advice(format!(
+            "to send {which}, {first}give the source a `start.backfill`: `start: {{backfill: {backfill}}}`"
+        ));
+        let position = match point {
+            StartPoint::OldestLog { end, .. } => end.to_setting(),
+            StartPoint::NewSlot { .. } | StartPoint::LogEnd(_) => None,
+        };
+        let position = position
+            .map(|setting| format!(", and `{setting}` in the source"))
+            .unwrap_or_default();
+        SourceError::Refused {
+            cause: format!(
+                "this is a first start, and the pipeline file must say whether to send the {}: {reason}",
+                outbox.describe()
+            ),
+            remedies: if self.is_deltaforge_file {
+                remedies.with_accept_gap("to go on without them, start once with --accept-gap")
+            } else {
+                remedies.with_advice(format!("to skip them, set `existing_rows: skip` in `spec`{position}"))
+            },
+        }
+    }
+}
+
+fn refuse_latest(end: &FirstStart) -> SourceError {
+    let remedies = Remedies::default().with_advice("to send the earlier events, remove `start`");
+    SourceError::Refused {
+        cause: "the pipeline has no checkpoint, and `start: latest` may skip events".to_owned(),
+        remedies: remedies.with_advice(format!(
+            "to skip them, write `{}` instead, which also holds after a lost checkpoint",
+            end.to_setting().unwrap_or_default()
+        )),
+    }
+}
+
+impl PipelineIdentity {
+    pub fn with_first_start_judge(self, judge: FirstStartJudge) -> Self {
+        Self {
+            judge: Some(judge),
+            ..self
+        }
+    }
+
+    /// Whether this is a pipeline whose file says nothing about the rows of its outbox tables.
+    pub fn leaves_rows_undecided(&self) -> bool {
+        self.pipeline().is_some_and(|pipeline| {
+            pipeline.existing_rows.is_none() && pipeline.backfill.is_none() && pipeline.source.selects_outbox_tables()
+        })
+    }
+
+    /// Call this only if nothing shows an earlier run, and no slot is taken over.
+    ///
+    /// # Errors
+    /// The start is refused, or a server must be waited for.
+    pub async fn judge_first_start(
+        &self,
+        point: &StartPoint,
+        recovery: RecoveryOverride,
+    ) -> Result<RowsToSend, SourceError> {
+        let is_due = |pipeline: &&Pipeline| match point {
+            StartPoint::LogEnd(_) => pipeline.backfill.is_none(),
+            StartPoint::OldestLog { begins: None, .. } if pipeline.is_deltaforge_file => false,
+            StartPoint::OldestLog { .. } | StartPoint::NewSlot { .. } => self.leaves_rows_undecided(),
+        };
+        let Some((judge, pipeline)) = self.judge.zip(self.pipeline().filter(is_due)) else {
+            return Ok(None);
+        };
+        match judge(pipeline, point).await {
+            Err(refusal)
+                if recovery == RecoveryOverride::AcceptGap && refusal.remedies().offers(RecoveryFlag::AcceptGap) =>
+            {
+                tracing::warn!(gap = %refusal, "a gap was accepted by the operator; the waiting rows are not sent");
+                Ok(None)
+            }
+            judged => judged,
+        }
+    }
+
+    /// The line of `tailpost check` for [`Self::judge_first_start`].
+    pub async fn check_first_start(&self, point: &StartPoint) -> Option<Finding> {
+        const SUBJECT: &str = "existing rows";
+        match self.judge_first_start(point, RecoveryOverride::Nothing).await {
+            Ok(rows) => Some(Finding::good(SUBJECT, format!("the first start sends {}", rows?))),
+            Err(error) => Some(Finding::bad(SUBJECT, error.diagnosis())),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::RowAge::{AllNewer, SomeOlder, Unknown};
+    use super::*;
+
+    type Edit = fn(&mut FirstStartFacts);
+
+    const NO_ROWS: Edit = |facts| facts.outboxes.clear();
+    const OLD: Edit = |facts| facts.outboxes[0].age = SomeOlder;
+    const UNDATED: Edit = |facts| facts.outboxes[0].age = Unknown;
+    const NO_KEY: Edit = |facts| facts.outboxes[0].obstacle = Some("no key".into());
+    const UNREADABLE: Edit = |facts| facts.outboxes[0] = OutboxWithRows::unreadable("t", TableError::NoGtids);
+    const EMPTY_TARGET: Edit = |facts| facts.are_targets_empty = true;
+    const LOGGED: Edit = |facts| facts.may_log_have_events = true;
+    const DELTAFORGE: Edit = |facts| facts.is_deltaforge_file = true;
+    const MARKED: Edit = |facts| {
+        facts.sent = Some(SentRows {
+            columns: String::new(),
+            waiting: None,
+        })
+    };
+
+    #[test]
+    fn rows_are_sent_only_if_nobody_can_have_sent_them_and_never_skipped() {
+        let oldest = |begins| StartPoint::OldestLog {
+            begins,
+            end: FirstStart::WholeLog,
+        };
+        let [slot, latest] = [false, true].map(|is_latest| StartPoint::NewSlot { is_latest });
+        let (whole, purged) = (oldest(None), oldest(Some(Timestamp::UNIX_EPOCH)));
+        let end = StartPoint::LogEnd(FirstStart::WholeLog);
+        let cases: &[(&StartPoint, &[Edit], &str)] = &[
+            (&slot, &[], "send"),
+            (&slot, &[NO_ROWS], "nothing"),
+            (&slot, &[OLD], "refuse"),
+            (&slot, &[UNDATED], "refuse"),
+            (&slot, &[OLD, EMPTY_TARGET], "send"),
+            (&slot, &[MARKED, EMPTY_TARGET], "refuse"),
+            (&slot, &[NO_KEY], "refuse"),
+            (&slot, &[OLD, DELTAFORGE], "refuse"),
+            (&latest, &[], "refuse"),
+            (&latest, &[NO_ROWS], "nothing"),
+            (&whole, &[], "send"),
+            (&whole, &[NO_KEY], "nothing"),
+            (&whole, &[NO_KEY, MARKED], "refuse"),
+            (&whole, &[UNREADABLE, EMPTY_TARGET], "refuse"),
+            (&purged, &[NO_KEY], "refuse"),
+            (&purged, &[DELTAFORGE, OLD], "send"),
+            (&purged, &[DELTAFORGE, UNREADABLE], "nothing"),
+            (&purged, &[DELTAFORGE, NO_KEY, OLD], "refuse"),
+            (&end, &[], "refuse"),
+            (&end, &[NO_ROWS], "nothing"),
+            (&end, &[NO_ROWS, LOGGED], "refuse"),
+        ];
+        for (at, (point, edits, expected)) in cases.iter().enumerate() {
+            let mut facts = FirstStartFacts::default();
+            let table = Table {
+                database: String::new(),
+                schema: String::new(),
+                name: String::new(),
+                keyed: true,
+                id_restarts: false,
+                name_case: Default::default(),
+                columns: Vec::new(),
+            };
+            facts.outboxes.push(OutboxWithRows {
+                name: "t".to_owned(),
+                table: Some(Arc::new(table)),
+                count: "1 row".to_owned(),
+                age: AllNewer,
+                obstacle: None,
+            });
+            edits.iter().for_each(|edit| edit(&mut facts));
+            let found = facts
+                .decide(point)
+                .map_or("refuse", |rows| rows.map_or("nothing", |_| "send"));
+            assert_eq!(found, *expected, "case {at}");
+        }
+    }
+}
