@@ -97,10 +97,10 @@ fn it_refuses_a_real_pipeline_until_that_is_removed(db: Db) {
         Db::Mysql | Db::Mariadb => (ANY_OUTBOX.to_owned(), "holds its lock"),
         Db::Mongodb => (exactly_once(ANY_OUTBOX), "its checkpoint"),
     };
-    let [mut real, mut elsewhere] = [(); 2].map(|()| database.relay(&file, ", start: latest"));
+    let [mut real, mut elsewhere] = [(); 2].map(|()| database.relay(&file, ""));
     real.start_ready();
     database.write(2, 2);
-    real.wait_published(1);
+    real.wait_published(2);
     elsewhere.start_with(&["--dev"]);
     elsewhere.wait_halted(&["a real pipeline", sign]);
     real.stop();

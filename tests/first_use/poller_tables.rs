@@ -133,10 +133,10 @@ fn tables_on_mysql_give_the_records_of_their_pollers() {
         "{}",
         result.said
     );
-    // This poller keeps its position in another table.
+    // This poller keeps its position in another table, so all recent rows are sent.
     let result = switch("watermill", Db::Mysql, &[]);
     result.assert_records(
-        2,
+        5,
         &json!({"/topic": "orders", "/value/order": 11, "/headers/df-event-id": ID, "/headers/name": "OrderPlaced"}),
     );
     assert!(result.said.contains("If it keeps a position"), "{}", result.said);

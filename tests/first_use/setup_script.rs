@@ -188,6 +188,8 @@ fn the_script_of_a_message_outbox_creates_the_slot_last_so_that_earlier_events_a
         "{last}"
     );
     let slots = "SELECT count(*)::text FROM pg_replication_slots WHERE database = current_database()";
+    assert_eq!(ask(&user, slots), "1");
+    user.bed.drop_log();
     // A migration has written in its transaction.
     user.bed.admin().run(&format!("CREATE TABLE migrated (); -- {last}"));
     assert_eq!(ask(&user, slots), "0");

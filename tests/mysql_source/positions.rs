@@ -43,7 +43,6 @@ fn each_start_setting_selects_its_position_until_a_checkpoint_exists(binlog: Bin
     let (file, pos) = (&place.file, place.pos);
     let mut starts = vec![
         ("earliest".to_owned(), vec!["1", "2", "3"]),
-        ("latest".to_owned(), vec![]),
         (format!("{{file: {file}, pos: {pos}}}"), vec!["3"]),
         (format!("{{file: {file}}}"), vec!["2", "3"]),
     ];
@@ -60,9 +59,8 @@ fn each_start_setting_selects_its_position_until_a_checkpoint_exists(binlog: Bin
             "{start}"
         );
         // From now on the checkpoint decides where to begin.
-        let elsewhere = if start == "latest" { "earliest" } else { "latest" };
         let text = std::fs::read_to_string(relay.pipeline_file()).unwrap();
-        relay.rewrite(&text.edit(&format!("start: {start}"), &format!("start: {elsewhere}")));
+        relay.rewrite(&text.edit(&format!("start: {start}"), "start: latest"));
         relays.push(relay);
     }
     insert(&bed, 4);

@@ -62,7 +62,7 @@ fn each_almost_matching_prefix_and_the_first_non_transactional_message_warn_once
     let mut relay = bed.relay(OUTBOX);
     relay.start_ready();
     let mut app = bed.app();
-    for prefix in ["Outbox", "heartbeat", "outbox.orders", "Outbox", "outbox"] {
+    for prefix in ["outbox_v2", "heartbeat", "outbox.orders", "outbox_v2", "outbox"] {
         app.emit(prefix, "1");
     }
     bed.run("SELECT pg_logical_emit_message(false, 'heartbeat', '2')");
@@ -70,7 +70,7 @@ fn each_almost_matching_prefix_and_the_first_non_transactional_message_warn_once
     relay.wait_published(2);
     relay.stop();
     assert_eq!(relay.count_log("nearly a selected one"), 2, "{}", relay.log());
-    for prefix in ["Outbox", "outbox.orders"] {
+    for prefix in ["outbox_v2", "outbox.orders"] {
         assert_eq!(relay.count_log(&format!("prefix=\"{prefix}\" selected=\"outbox\"")), 1);
     }
     assert_eq!(

@@ -113,8 +113,9 @@ fn fill(app: &Client, numbers: Range<u64>, like: &Expected) -> Result<(), BenchE
 impl Backlog {
     fn drain(&self, bench: &Bench, name: &str, all: &Expected) -> Result<Usage, BenchError> {
         let source = format!(
-            "{{type: mongodb, config: {{id: m, dsn: '{}', outbox: {{tables: [{DATABASE}.outbox]}}}}}}",
-            self.url
+            "{{type: mongodb, config: {{id: m, dsn: '{}', start: {{cluster_time: '{}:{}'}}, \
+             outbox: {{tables: [{DATABASE}.outbox]}}}}}}",
+            self.url, self.start.time, self.start.increment
         );
         bench.verified_drain(&[pipeline(name, source, name)], PARTITIONS, all)
     }

@@ -76,13 +76,8 @@ fn file(bed: &Bed, start: &str) -> String {
 
 /// The `start: ...` that stands after these words in a halt.
 fn start_after(line: &str, words: &str) -> String {
-    let setting = between(line.split_once(words).unwrap().1, "`start: ", "`").unwrap_or_default();
-    let setting = setting.replace("\\\"", "\"").replace("\\\\", "\\");
-    if setting.is_empty() {
-        setting
-    } else {
-        format!("start: {setting}")
-    }
+    let setting = between(line.split_once(words).unwrap().1, "`start: ", "`");
+    setting.map(|setting| format!("start: {setting}")).unwrap_or_default()
 }
 
 fn assert_values(bed: &Bed, numbers: impl IntoIterator<Item = u64>) {

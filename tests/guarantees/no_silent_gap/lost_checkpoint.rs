@@ -175,7 +175,6 @@ over_each!(a_first_start_in_a_binlog_reports_the_date_from_which_events_are_sent
 fn a_first_start_in_a_binlog_reports_the_date_from_which_events_are_sent(db: Db) {
     let server = OwnServer::of(db, "");
     let bed = Bed::on(db, &server);
-    write(&bed, "outbox", 1..=1);
     let earliest = ANY_OUTBOX.edit("<source>", "id: src1, dsn: '<dsn>'");
     bed.relay(&earliest).checked(0, &[FIRST_START, "which begins at 20"]);
     let mut relay = bed.relay(&(at_latest(&bed, ANY_OUTBOX) + IN_KAFKA));
@@ -262,14 +261,18 @@ fn a_start_without_state_warns_that_the_owner_of_the_slot_is_unknown() {
 }
 
 #[test]
-fn start_latest_logs_that_it_skips_the_events_of_a_slot_older_than_the_publication() {
+fn start_latest_does_not_skip_the_events_of_a_slot_older_than_the_publication() {
     let bed = Bed::new(Db::Postgres);
     make_table(&bed);
     as_admin(&bed, CREATE_SLOT);
     insert(&bed, 90);
     let mut relay = bed.relay(&at_latest(&bed, ANY_OUTBOX));
+    relay.start();
+    let halt = relay.wait_halted(&["`start: latest` would skip the events in slot"]);
+    let position = remedy::between(&halt, "write `", "`").unwrap();
+    relay.rewrite(&bed.fill(&at_latest(&bed, ANY_OUTBOX).edit("start: latest", &position)));
     deliver(&bed, &mut relay, 1..=1);
-    relay.wait_log("`start: latest` skips its events from");
+    assert_eq!(bed.values(1), ["1"]);
 }
 
 #[test]

@@ -27,7 +27,11 @@ fn assert_waits_for_operator(bed: &Bed, relay: &mut Relay, risk: &str, records: 
 over_each!(all_rows_are_sent_only_if_the_pipeline_has_left_none_out: #[ignore] mariadb, mysql);
 fn all_rows_are_sent_only_if_the_pipeline_has_left_none_out(db: Db) {
     let server = OwnServer::of(db, "");
-    for start in ["latest", "{backfill: {where: 'seq = 7'}}", "{backfill: true}"] {
+    for start in [
+        kept_rows::FROM_NOW,
+        "{backfill: {where: 'seq = 7'}}",
+        "{backfill: true}",
+    ] {
         let bed = kept_rows::with_table(Bed::on(db, &server));
         insert_old_rows(&bed);
         let mut relay = kept_rows::relay(&bed, start, REFILL);
@@ -39,7 +43,7 @@ fn all_rows_are_sent_only_if_the_pipeline_has_left_none_out(db: Db) {
         kept_rows::insert(&mut bed.app(), 5..6);
         bed.drop_log();
         match start {
-            "latest" => assert_waits_for_operator(
+            kept_rows::FROM_NOW => assert_waits_for_operator(
                 &bed,
                 &mut relay,
                 &format!("100 rows of `{}.events` {LEFT_OUT}", bed.name),

@@ -180,7 +180,7 @@ fn a_counter_shows_the_rows_of_the_gap_among_rows_that_the_file_leaves_out(db: D
     bed.app()
         .run("ALTER TABLE events MODIFY created_at datetime(6) DEFAULT (utc_timestamp(6) + 0)");
     insert_old_rows(&bed);
-    let mut relay = kept_rows::relay(&bed, "latest", REFILL);
+    let mut relay = kept_rows::relay(&bed, kept_rows::FROM_NOW, REFILL);
     deliver_first_rows(&bed, &mut relay, 10);
     relay.checked(0, &["heals by itself"]);
     relay.stop();

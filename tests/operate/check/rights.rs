@@ -60,7 +60,7 @@ fn check_warns_and_prints_the_grant_if_the_user_cannot_read_the_outbox_rows(db: 
         Db::Postgres => "CREATE PUBLICATION <publication> FOR TABLE o",
         _ => "GRANT REPLICATION SLAVE, REPLICATION CLIENT ON *.* TO <name>; GRANT REFERENCES ON o TO <name>",
     }));
-    let relay = user.relay(&pipeline(""));
+    let relay = user.relay(&(pipeline("") + "  existing_rows: skip\n"));
     run_printed_sql(&bed, &relay.checked(0, &["may not read them"]), "warn  rows");
     relay.checked(0, &["key     42"]);
 }

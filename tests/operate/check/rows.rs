@@ -7,6 +7,8 @@ use crate::support::beds::any::DEAD_LETTERS;
 use crate::support::beds::kept_rows;
 use crate::support::{Bed, Db, EditText, over_each};
 
+const SKIP: &str = "  existing_rows: skip\n";
+
 over_each!(check_shows_the_newest_record_and_fails_for_a_row_that_would_halt: postgres, mysql, #[ignore] mariadb);
 fn check_shows_the_newest_record_and_fails_for_a_row_that_would_halt(db: Db) {
     let bed = Bed::new(db);
@@ -16,7 +18,7 @@ fn check_shows_the_newest_record_and_fails_for_a_row_that_would_halt(db: Db) {
     );
     let file = pipeline(
         "topic: 'a.${aggregate_type}', key: 'k${aggregate_id}', columns: {aggregate_type: kind, aggregate_id: owner, payload: body}",
-    );
+    ) + SKIP;
     let relay = bed.relay(&file);
     let output = relay.checked(
         0,
@@ -49,7 +51,7 @@ over_each!(check_samples_the_newest_rows_of_a_large_table_only_if_an_index_order
 fn check_samples_the_newest_rows_of_a_large_table_only_if_an_index_orders_them(db: Db) {
     let bed = kept_rows::bed(db);
     kept_rows::insert(&mut bed.app(), 0..12_000);
-    let relay = kept_rows::relay(&bed, "", "");
+    let relay = kept_rows::relay(&bed, "", SKIP.trim());
     relay.checked(0, &["10 tried (the newest)", "df-event-id: e11999"]);
     bed.app().run("ALTER TABLE events DROP COLUMN seq");
     match db {
@@ -69,25 +71,6 @@ fn check_fails_if_the_topic_of_a_row_is_missing_and_auto_creation_is_off() {
         .checked(1, &[&bed.fill("FAIL  topic <name>.e0: does not exist")]);
 }
 
-over_each!(check_and_the_first_start_warn_of_rows_that_will_not_be_sent: postgres, #[ignore] mysql, #[ignore] mariadb);
-fn check_and_the_first_start_warn_of_rows_that_will_not_be_sent(db: Db) {
-    const WARNING: &str = "has 3 rows; those from before the start position will not be sent";
-    let bed = kept_rows::bed(db);
-    kept_rows::insert(&mut bed.app(), 0..3);
-    assert!(
-        !kept_rows::relay(&bed, "latest", "existing_rows: skip")
-            .checked(0, &[])
-            .contains(WARNING)
-    );
-    let mut relay = kept_rows::relay(&bed, "latest", "");
-    relay.checked(0, &["warn  existing rows", WARNING]);
-    relay.run_once();
-    assert_eq!(relay.count_log(WARNING), 1);
-    assert!(!relay.checked(0, &[]).contains(WARNING));
-    relay.rewrite(&bed.fill(&kept_rows::pipeline(&bed, "latest", kept_rows::IN_A_TOPIC.trim())));
-    assert!(!relay.checked(1, &["position import"]).contains(WARNING));
-}
-
 #[test]
 fn check_finds_duplicate_ids_missing_keys_and_default_topic_use_in_sample_rows() {
     let bed = Bed::new(Db::Postgres);
@@ -96,7 +79,7 @@ fn check_finds_duplicate_ids_missing_keys_and_default_topic_use_in_sample_rows()
     bed.relay(&pipeline("topic: t"))
         .checked(1, &["two events have the same id"]);
     let keys = "topic: '${payload.a}', default_topic: rest, columns: {event_id: null, aggregate_id: payload.b}";
-    bed.relay(&pipeline(keys))
+    bed.relay(&(pipeline(keys) + SKIP))
         .checked(0, &["no record has a key", "go to the `default_topic`, `rest`"]);
 }
 

@@ -117,7 +117,7 @@ fn commits_during_the_first_start_do_not_halt_the_pipeline(db: Db) {
         });
         for _ in 0..STARTS {
             kept_rows::relay(&bed, ALL, "").run_once();
-            let mut latest = kept_rows::relay(&bed, "latest", "");
+            let mut latest = kept_rows::relay(&bed, kept_rows::FROM_NOW, "");
             latest.run_once();
             latest.run_once();
         }
@@ -196,8 +196,11 @@ fn rows_with_random_keys_arrive_in_time_order_and_obey_the_filter(db: Db) {
         .map(row)
         .collect();
     app.run(&format!("INSERT INTO events VALUES {}", rows.join(", ")));
-    let mut relay = kept_rows::relay(&bed, "{backfill: {where: \"payload <> '7' -- not this one\"}}", "");
-    relay.checked(0, &["is read in the order of created_at, id"]);
+    let mut relay = kept_rows::relay(
+        &bed,
+        "{backfill: {where: \"payload <> '7' -- not this one\", order_by: [created_at, id]}}",
+        "",
+    );
     relay.run_once();
     let expected: Vec<Value> = (0..500).filter(|n| *n != 7).map(Value::from).collect();
     assert_eq!(values(&bed, 499), expected);

@@ -129,13 +129,13 @@ over_each!(the_remedy_of_the_alert_sends_only_the_rows_that_the_target_lacks: po
 fn the_remedy_of_the_alert_sends_only_the_rows_that_the_target_lacks(db: Db) {
     let bed = bed(db);
     kept_rows::insert(&mut bed.app(), 0..2);
-    let mut relay = kept_rows::relay(&bed, "latest", "");
+    let mut relay = kept_rows::relay(&bed, kept_rows::FROM_NOW, "");
     relay.run_once();
     kept_rows::insert(&mut bed.app(), 2..10);
     relay.run_once();
     // The target has a record with this id and key, but with the earlier value.
     bed.app().run("UPDATE events SET payload = '7' WHERE id = 'e9'");
-    relay.rewrite(&bed.fill(&kept_rows::pipeline(&bed, "latest", AT_ONCE)));
+    relay.rewrite(&bed.fill(&kept_rows::pipeline(&bed, kept_rows::FROM_NOW, AT_ONCE)));
     relay.start_ready();
     wait_for_rows_and_kept_rows(&bed, &relay, 10, 10);
     let counted = relay.command(&["replay"], &["--kept", "--dry-run"]);
@@ -156,7 +156,7 @@ fn a_replay_that_fails_for_one_row_counts_for_the_others() {
         "INSERT INTO events (id, payload) VALUES ('small', '1'), \
          ('large', (SELECT string_agg(md5(n::text), '') FROM generate_series(1, 500) n))",
     );
-    let mut relay = bed.relay(&(kept_rows::pipeline(&bed, "latest", AT_ONCE) + DEAD_LETTERS));
+    let mut relay = bed.relay(&(kept_rows::pipeline(&bed, kept_rows::FROM_NOW, AT_ONCE) + DEAD_LETTERS));
     relay.start_ready();
     wait_for_rows_and_kept_rows(&bed, &relay, 2, 2);
     assert_eq!(relay.command(&["replay"], &["--kept"]).code, 1);
@@ -194,7 +194,7 @@ fn a_replay_of_kept_rows_sends_nothing_if_it_may_not_read_the_target() {
     kept_rows::insert(&mut bed.app(), 0..2);
     let (kind, keys) = redis.sink();
     let sink = format!("{{type: {kind}, config: {{id: k1, {keys}}}}}");
-    let mut relay = bed.relay(&kept_rows::pipeline(&bed, "latest", AT_ONCE).edit(KAFKA_SINK, &sink));
+    let mut relay = bed.relay(&kept_rows::pipeline(&bed, kept_rows::FROM_NOW, AT_ONCE).edit(KAFKA_SINK, &sink));
     relay.start_ready();
     wait_for_rows_and_kept_rows(&bed, &relay, 2, 2);
     redis.run::<()>(&["ACL", "SETUSER", "default", "-@read", "+dbsize"]);

@@ -24,9 +24,9 @@ fn undelivered_old_rows_raise_an_alert_and_can_be_replayed_and_then_deleted(db: 
     kept_rows::insert(&mut bed.app(), 0..30);
     bed.app().run("ALTER TABLE events DROP COLUMN created_at");
     // Like a version before the notes, the first run has left only its checkpoint.
-    let mut relay = kept_rows::relay(&bed, "latest", "");
+    let mut relay = kept_rows::relay(&bed, kept_rows::FROM_NOW, "");
     relay.run_once();
-    relay.rewrite(&bed.fill(&kept_rows::pipeline(&bed, "latest", AT_ONCE)));
+    relay.rewrite(&bed.fill(&kept_rows::pipeline(&bed, kept_rows::FROM_NOW, AT_ONCE)));
     relay.start_ready();
     kept_rows::insert(&mut bed.app(), 30..40);
     kept_rows::wait_rows(&bed, "events", 30);
@@ -262,7 +262,7 @@ fn cleanup_trusts_a_replay_only_for_the_same_file_and_not_for_a_filtered_row() {
     let bed = kept_rows::bed(Db::Postgres);
     kept_rows::insert(&mut bed.app(), 0..2);
     let filter = "processors: [{type: filter, outboxes: true, where: {id: {ne: e0}}}, ";
-    let pipeline = kept_rows::pipeline(&bed, "latest", AT_ONCE).edit("processors: [", filter);
+    let pipeline = kept_rows::pipeline(&bed, kept_rows::FROM_NOW, AT_ONCE).edit("processors: [", filter);
     let mut relay = bed.relay(&pipeline);
     relay.run_once();
     let ended = relay.command(&["replay"], &["--kept"]);
@@ -292,7 +292,7 @@ fn cleanup_trusts_no_replay_with_another_topic_broker_or_placeholder_value() {
         "id: k1, client_conf: {{client.id: '${{file:{}}}'}}",
         sink_option.path().display()
     );
-    let pipeline = kept_rows::pipeline(&bed, "latest", AT_ONCE).edit("id: k1", &keys);
+    let pipeline = kept_rows::pipeline(&bed, kept_rows::FROM_NOW, AT_ONCE).edit("id: k1", &keys);
     let mut relay = bed.relay(&pipeline);
     relay.run_once();
     assert_eq!(relay.command(&["replay"], &["--kept"]).code, 0);

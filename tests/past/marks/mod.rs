@@ -120,7 +120,8 @@ fn a_dead_letter_never_replaces_the_mark_of_a_published_row(db: Db) {
 fn filtered_skipped_and_given_up_rows_get_no_mark() {
     let bed = bed(Db::Postgres);
     let target = Target::new(|request, _| Answer::Status(if request.text().contains("\"n\": 2") { 400 } else { 200 }));
-    let more = "  errors: {rejected: skip}\n  cleanup: {after: 1h, delete_skipped: true, delete_unpublished: true}\n";
+    let more = "  errors: {rejected: skip}\n  existing_rows: skip\n  \
+                cleanup: {after: 1h, delete_skipped: true, delete_unpublished: true}\n";
     let filter = "processors: [{type: filter, outboxes: true, where: {id: {ne: e1}}}, ";
     let mut relay = bed.relay(&file_for_http(&bed, &http_sink("t", &target), more).edit("processors: [", filter));
     kept_rows::insert(&mut bed.app(), 0..1);

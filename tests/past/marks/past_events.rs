@@ -127,7 +127,7 @@ fn with_a_cleanup_a_replay_of_the_kept_rows_sends_none_that_a_poller_has_marked(
     insert(&bed, 0..3);
     bed.app()
         .run("UPDATE events SET status = 'SENT', sent_at = now() WHERE id <> 'e1'");
-    let mut relay = kept_rows::relay(&bed, "", &format!("{MARKS}\n  cleanup: {{after: 0s}}"));
+    let mut relay = kept_rows::relay(&bed, kept_rows::FROM_NOW, &format!("{MARKS}\n  cleanup: {{after: 0s}}"));
     relay.start_ready();
     remedy::run_command(&relay.wait_alert("kept_rows"), "tailpost replay");
     kept_rows::wait_rows(&bed, "events", 2);

@@ -16,7 +16,8 @@ fn a_replay_omits_dead_letters_and_by_default_events_before_the_first_start(db: 
     app.run("UPDATE events SET created_at = created_at - INTERVAL '1' MINUTE");
     let rule =
         "processors: [{type: validate, sequence: {field: number, per: [aggregate_id], on_repeat: dead_letter}}, ";
-    let mut relay = bed.relay(&(kept_rows::pipeline(&bed, "latest", "").edit("processors: [", rule) + DEAD_LETTERS));
+    let mut relay =
+        bed.relay(&(kept_rows::pipeline(&bed, kept_rows::FROM_NOW, "").edit("processors: [", rule) + DEAD_LETTERS));
     relay.start_ready();
     app.run(&format!(
         "{insert} ('1', 'a', '1', 1), ('2', 'a', '2', 1), ('3', 'a', '3', 2)"

@@ -246,7 +246,7 @@ fn the_json_of_verify_and_replay_names_rows_from_before_the_start_and_from_the_f
         kept_rows::insert(&mut bed.app(), 0..1);
         bed.app()
             .run("UPDATE events SET created_at = created_at - INTERVAL '30' MINUTE");
-        let mut relay = kept_rows::relay(&bed, "latest", "");
+        let mut relay = kept_rows::relay(&bed, kept_rows::FROM_NOW, "");
         relay.run_once();
         bed.app().run(
             "INSERT INTO events (id, payload, created_at) VALUES ('e1', '1', now() + INTERVAL '2' DAY), \

@@ -55,10 +55,18 @@ pub fn with_table(bed: Bed) -> Bed {
     bed
 }
 
+/// The `start` for [`pipeline`] that skips the events so far.
+pub const FROM_NOW: &str = "from now";
+
 /// The pipeline for the table `events`. `start` replaces the bed's own start unless it is empty, and `more` is added to
 /// `spec`.
 pub fn pipeline(bed: &Bed, start: &str, more: &str) -> String {
-    with_start(bed, PIPELINE, start) + &format!("  {more}\n")
+    let pipeline = match (start, bed) {
+        (FROM_NOW, Bed::Mysql(mysql)) => with_start(bed, PIPELINE, &format!("{{gtid: '{}'}}", mysql.gtids())),
+        (FROM_NOW, _) => format!("{PIPELINE}  existing_rows: skip\n"),
+        _ => with_start(bed, PIPELINE, start),
+    };
+    pipeline + &format!("  {more}\n")
 }
 
 /// Sets `start` in a pipeline whose source is `<source>`.
