@@ -37,7 +37,7 @@ static ONE_SOURCE: LazyLock<Regex> = LazyLock::new(|| {
 static ONE_POSITION: LazyLock<Regex> =
     LazyLock::new(|| Regex::new(r"(Position|DatabaseKind)::(Postgres|Mysql|Mariadb)").unwrap());
 static NAMED_SOURCE: LazyLock<Regex> =
-    LazyLock::new(|| Regex::new(r"\btailpost_source_(\w+)|SourceConfig::(\w+)\(|\bas_(mongodb)\(").unwrap());
+    LazyLock::new(|| Regex::new(r"\btailpost_source_(\w+)|\bSourceConfig::(\w+)\(|\bas_(mongodb)\(").unwrap());
 
 /// A source's crate names no other source.
 fn names_other_source(file: &str, line: &str) -> bool {

@@ -8,6 +8,9 @@ use super::{CREATE_SLOT, as_admin, assert_halts, lose_state, run_once_with};
 use crate::support::beds::kept_rows;
 use crate::support::cli::tailpost;
 use crate::support::faults::remedy::between;
+use crate::support::queues::nats::Nats;
+use crate::support::queues::redis::Redis;
+use crate::support::queues::{self, Queue};
 use crate::support::relay::Relay;
 use crate::support::server::OwnServer;
 use crate::support::target::{Answer, Target};
@@ -156,6 +159,28 @@ fn a_topic_with_records_refuses_only_old_rows(db: Db) {
     relay.checked(0, &["the first start sends"]);
     write(&bed, 2..=2, Rows::Old);
     assert_halts(&mut relay, &[&REFUSAL[..], &["older than an hour"]].concat());
+}
+
+#[test]
+fn a_start_waits_for_its_target_and_sends_old_rows_only_to_an_unused_stream() {
+    let (redis, nats) = (Redis::start("redis", ""), Nats::start(""));
+    for queue in [&redis as &dyn Queue, &nats] {
+        let beds = [(); 2].map(|()| with_outbox(Bed::new(Db::Postgres)));
+        let stream = queue.create(&beds[0].name);
+        let [mut first, mut second] = beds.each_ref().map(|bed| {
+            write(bed, 1..=2, Rows::Old);
+            let pipeline = queues::pipeline(queue.sink(), &stream, "", "");
+            bed.relay(&pipeline.edit("<outbox>", "tables: [<schema>.outbox]"))
+        });
+        queue.crash();
+        first.start();
+        first.wait_log("whether the target has records");
+        assert_nothing_is_left(&beds[0], &first);
+        queue.restart();
+        first.wait_published(2);
+        assert_halts(&mut second, &[&REFUSAL[..], &["older than an hour"]].concat());
+        assert_eq!(queue.read(&stream).len(), 2);
+    }
 }
 
 #[test]

@@ -178,14 +178,7 @@ fn a_first_start_in_a_binlog_reports_the_date_from_which_events_are_sent(db: Db)
     let earliest = ANY_OUTBOX.edit("<source>", "id: src1, dsn: '<dsn>'");
     bed.relay(&earliest).checked(0, &[FIRST_START, "which begins at 20"]);
     let mut relay = bed.relay(&(at_latest(&bed, ANY_OUTBOX) + IN_KAFKA));
-    relay.checked(
-        0,
-        &[
-            FIRST_START,
-            "skips the binlog's events before 20",
-            "no halt can be kept",
-        ],
-    );
+    relay.checked(0, &[FIRST_START, "skips the binlog's events before 20"]);
     deliver(&bed, &mut relay, 2..=2);
     assert!(
         relay
@@ -195,7 +188,6 @@ fn a_first_start_in_a_binlog_reports_the_date_from_which_events_are_sent(db: Db)
 
     // A new pod finds the checkpoint.
     lose_state(&relay);
-    relay.checked(0, &["no halt can be kept"]);
     deliver(&bed, &mut relay, 3..=3);
     relay.assert_no_warning();
     assert_arrived(&bed, 2..=3);

@@ -118,10 +118,13 @@ keys! {
         tombstone_on_empty: bool = boolean().with_default(false),
         /// Makes an event `invalid` if it lacks its topic, aggregate type, aggregate id or event type.
         strict: bool = boolean().with_default(false),
-        /// The action for an [UPDATE](../operate/records.md#limits) of an outbox row, which is never an event. Any
-        /// value permits a [unique index](../application.md#unique-indexes) that can swallow events.
+        /// The action for an [UPDATE](../operate/records.md#limits) of an outbox row, which is never an event.
         on_update: OnUpdate =
-            keyword_enum([("skip", OnUpdate::Skip), ("warn", OnUpdate::Warn), ("halt", OnUpdate::Halt)]).with_default("skip"),
+            keyword_enum([("skip", OnUpdate::Skip), ("warn", OnUpdate::Warn), ("halt", OnUpdate::Halt)])
+                .with_default("skip")
+                .with_documented_default(
+                    "`skip`, unless a [unique index](../application.md#unique-indexes) makes the key required",
+                ),
         // Whether the file sets `on_update`, or is DeltaForge's.
         permits_unique_indexes: bool = crate::key::constant_section(false),
     }
