@@ -77,6 +77,11 @@ impl BackfillRedirect for BackfillRedirectRequest {
         let old_rows =
             ExistingRowsDecision::new(&self.plan, log.batches.last_sent_position(), recovery, is_past_backfill);
         let mut next = old_rows.next_backfill_scope().cloned().map(Arc::new);
+        let owes_waiting_rows = match log.batches.last_sent_position() {
+            // `--from-slot` begins such a backfill anew.
+            Some(saved) => saved.backfill_position().is_some_and(|rows| rows.is_by_default),
+            None => log.batches.owes_waiting_rows,
+        };
         let position = match (self.refill.as_deref(), old_rows.resumed) {
             (Some(decided), _) => {
                 // After lost log, the refill includes the rows of a backfill that has begun or is due.
@@ -95,6 +100,17 @@ impl BackfillRedirect for BackfillRedirectRequest {
             (None, Some(saved)) => BackfillPosition {
                 log: start.clone(),
                 ..saved
+            },
+            (None, None) if next.is_none() && owes_waiting_rows => BackfillPosition {
+                scope: Some(Arc::new(BackfillScope {
+                    selected: Scope {
+                        outboxes: self.plan.source.selection_patterns().outboxes,
+                        ..Scope::default()
+                    },
+                    earlier: Scope::default(),
+                })),
+                is_by_default: true,
+                ..BackfillPosition::before_first_row(start.clone())
             },
             (None, None) if next.is_none() => return false,
             (None, None) => BackfillPosition {

@@ -111,6 +111,19 @@ impl JetstreamReader {
             .any(|own| subject_matches(own, subject))
     }
 
+    /// A `*` in the pattern stands for any text, also with dots.
+    pub(super) async fn have_streams_always_been_empty(&self, pattern: &str) -> Result<bool, DeliveryError> {
+        let fixed = pattern.split('.').take_while(|token| !token.contains('*'));
+        let subject = Vec::from_iter(fixed.chain(pattern.contains('*').then_some(">"))).join(".");
+        for stream in self.connection.find_streams_for_subject(&subject).await? {
+            let state = self.connection.fetch_stream_state(&stream).await?;
+            if state.is_some_and(|state| state.last_seq > 0) {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
     async fn find_stream(&mut self, subject: &Arc<str>) -> Result<String, UnverifiableCause> {
         if let Some(stream) = self.config.stream.as_ref().or(self.stream_by_subject.get(subject)) {
             return Ok(stream.clone());

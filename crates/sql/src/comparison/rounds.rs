@@ -296,7 +296,9 @@ impl Comparison {
         // A table may have come back since the listing that says it is outside the log.
         let needs_listing = urgent.as_ref().is_some_and(|(name, at)| {
             let listed = self.outboxes.get(name).and_then(|outbox| outbox.listed.as_ref());
-            self.is_postgres && listed.is_none_or(|listed| !listed.is_logged) && (is_outdated || self.schedule.listed_at < *at)
+            self.is_postgres
+                && listed.is_none_or(|listed| !listed.is_logged)
+                && (is_outdated || self.schedule.listed_at < *at)
         });
         let has_work = urgent.is_some() || !self.schedule.due.is_empty();
         // Listings and queries take turns, so that a stream of migrations cannot hold the events back.

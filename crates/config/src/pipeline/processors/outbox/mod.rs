@@ -120,7 +120,13 @@ keys! {
         strict: bool = boolean().with_default(false),
         /// The action for an [UPDATE](../operate/records.md#limits) of an outbox row, which is never an event.
         on_update: OnUpdate =
-            keyword_enum([("skip", OnUpdate::Skip), ("warn", OnUpdate::Warn), ("halt", OnUpdate::Halt)]).with_default("skip"),
+            keyword_enum([("skip", OnUpdate::Skip), ("warn", OnUpdate::Warn), ("halt", OnUpdate::Halt)])
+                .with_default("skip")
+                .with_documented_default(
+                    "`skip`, unless a [unique index](../application.md#unique-indexes) makes the key required",
+                ),
+        // Whether the file sets `on_update`, or is DeltaForge's.
+        permits_unique_indexes: bool = crate::key::constant_section(false),
     }
 }
 
@@ -317,6 +323,7 @@ fn reject_keys_needing_connect_json(reader: &mut ConfigReader<'_>, _: &ConfigFie
 }
 
 fn remember_keys_for_later_checks(reader: &mut ConfigReader<'_>, _: &ConfigField<'_>, keys: &mut OutboxKeys) {
+    keys.permits_unique_indexes.value = Ok(keys.on_update.is_set() || reader.is_deltaforge_file());
     let facts = &mut reader.facts;
     // The next processor may use the same header names.
     facts.taken_headers.clear();
