@@ -215,6 +215,16 @@ pub enum MysqlError {
         place: BinlogCoordinates,
     },
     #[error(
+        "an UPDATE at {place} replaced the payload of a row of `{table}`, which has the unique index `{index}`. If that \
+         was an upsert, its event would never be sent"
+    )]
+    #[remedy("{}", self.remedies())]
+    Upsert {
+        table: String,
+        index: String,
+        place: BinlogCoordinates,
+    },
+    #[error(
         "an update of `{table}` in transaction {transaction}, at {place}, changed a part of the JSON document \
          `{column}`, and the binlog has only that part: a connection of the application, or the server, has \
          PARTIAL_JSON in binlog_row_value_options"
@@ -365,6 +375,7 @@ impl DatabaseError for MysqlError {
             Self::RenamedOutbox(_) => RowInRenamedOutbox::FAULT,
             Self::StatementForm { .. }
             | Self::RowIncomplete { .. }
+            | Self::Upsert { .. }
             | Self::PartialUpdate { .. }
             | Self::KeyForm { .. }
             | Self::RolledBack { .. }
@@ -457,6 +468,12 @@ impl DatabaseError for MysqlError {
                     "then start once with --accept-gap, which skips all such rows that are in the binlog at that \
                      time",
                 ),
+            Self::Upsert { .. } => remedies
+                .with_advice(
+                    "let the application insert a new row for each event, also for the updated rows. If UPDATEs are \
+                     never events, set `on_update: skip` in the outbox processor",
+                )
+                .with_accept_gap("to skip the UPDATEs that are in the binlog now, start once with --accept-gap"),
             Self::PartialUpdate { .. } => remedies
                 .with_advice("unset that option, and send the current values of the affected rows by hand")
                 .with_accept_gap(

@@ -22,7 +22,7 @@ mod table_access;
 use std::sync::Arc;
 
 pub use adapter::MysqlSource;
-use assemble::{AssemblerOptions, BinlogAssembler};
+use assemble::{AssemblerOptions, BinlogAssembler, UpsertGuard};
 use connection::server::Flavor;
 pub use error::MysqlError;
 use monitor::MysqlMonitor;
@@ -138,6 +138,10 @@ impl BinlogReader {
         assembler.renamed_outboxes = renamed_outboxes;
         // The pipeline reads the binlog again that it reads beside a backfill.
         assembler.reports_moments = comparison.is_active() || is_diverted && !self.identity.is_temporary_reader();
+        assembler.upserts = (!is_diverted && !self.identity.is_temporary_reader()).then(|| UpsertGuard {
+            report: self.report.clone(),
+            fields: self.config.outbox_fields.clone(),
+        });
         let awaits_gtids = assembler.uses_file_position() && facts.flavor == Flavor::Mysql && gtid_switch.is_none();
         assembler.schedule_switch_to_gtids(gtid_switch);
         if let Some(seeds) = seeds {

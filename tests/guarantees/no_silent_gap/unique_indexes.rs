@@ -62,6 +62,8 @@ fn any_other_index_without_the_events_id_is_named_and_stops_nothing(db: Db) {
         .to_owned();
     if db == Db::Postgres {
         statements += "; CREATE UNIQUE INDEX of_sent ON outbox (aggregate_id) WHERE sent_at IS NOT NULL; \
+            CREATE UNIQUE INDEX of_claimed ON outbox (aggregate_id) WHERE status = 'processing'; \
+            CREATE UNIQUE INDEX of_versions ON outbox (aggregate_id, version) WHERE sent_at IS NULL; \
             CREATE UNIQUE INDEX of_a_type ON outbox (aggregate_id) WHERE event_type = 'status'";
     }
     let bed = bed_with(db, &statements);
@@ -81,4 +83,34 @@ fn any_other_index_without_the_events_id_is_named_and_stops_nothing(db: Db) {
     bed.app()
         .run("CREATE UNIQUE INDEX late ON outbox (aggregate_id, status)");
     relay.wait_not_captured(&["unique index `late`"]);
+}
+
+over_each!(an_upsert_that_replaces_a_payload_halts_and_other_updates_do_not: mysql, mariadb);
+fn an_upsert_that_replaces_a_payload_halts_and_other_updates_do_not(db: Db) {
+    let bed = bed_with(db, "CREATE UNIQUE INDEX coalesces ON outbox (aggregate_id, event_type)");
+    let upsert = |key: &str, payload: &str| {
+        bed.app().run(&format!(
+            "INSERT INTO outbox (aggregate_id, event_type, payload) VALUES ('{key}', 'Priced', '{payload}') \
+             ON DUPLICATE KEY UPDATE payload = '{payload}', version = 1"
+        ));
+    };
+    let mut relay = bed.relay(&for_table());
+    relay.run_once();
+    [("a", "1"), ("a", "1"), ("b", "2"), ("c", "3")]
+        .into_iter()
+        .for_each(|(key, payload)| upsert(key, payload));
+    bed.app().run(
+        "UPDATE outbox SET status = 'SENT'; UPDATE outbox SET payload = NULL WHERE aggregate_id = 'b'; \
+         UPDATE outbox SET payload = '{}' WHERE aggregate_id = 'c'",
+    );
+    relay.run_once();
+    assert_eq!(bed.values(3), ["1", "2", "3"]);
+
+    upsert("a", "4");
+    upsert("d", "5");
+    relay.start();
+    relay.wait_halted(&[INDEX, "replaced the payload", "--accept-gap"]);
+    assert_eq!(bed.values(3), ["1", "2", "3"]);
+    relay.run_once_with(&["--accept-gap"]);
+    assert_eq!(bed.values(4), ["1", "2", "3", "5"]);
 }

@@ -1,6 +1,7 @@
 //! Judges the unique indexes of an outbox table. An INSERT that conflicts with a row is in no log.
 
 use tailpost_core::report::diagnosis;
+use tailpost_core::row::NameCase;
 
 use super::{ColumnProblem, OutboxFields, OutboxTable, Severity};
 use crate::column_names::{
@@ -8,6 +9,8 @@ use crate::column_names::{
 };
 use crate::lowercase_alphanumerics;
 use crate::pipeline::{EventIdField, MarksConfig, column_names_match_loosely};
+
+const PERMIT: &str = "If a conflict only means a duplicate, set `on_update: skip` in the outbox processor";
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct UniqueIndex {
@@ -32,6 +35,19 @@ impl UniqueIndex {
         words.any(|word| word.eq_ignore_ascii_case(column)) && !is_of_sent_rows
     }
 
+    /// Whether the index holds only for a status such as `processing`, or has a value that each event has anew.
+    fn spares_new_events(&self) -> bool {
+        const CLAIMED: &str = "processing progress sending publishing claim lock running flight";
+        let mut literals = self.expressions.split('\'').skip(1).step_by(2).peekable();
+        let is_negated = ["<>", "!=", " not ", "(not "]
+            .iter()
+            .any(|sign| self.expressions.to_lowercase().contains(sign));
+        let is_of_other_status =
+            !is_negated && literals.peek().is_some() && literals.all(|word| name_contains_any_part(word, CLAIMED));
+        is_of_other_status
+            || (self.columns.iter()).any(|column| name_contains_any_part(column, "version sequence idempot"))
+    }
+
     /// Whether the index holds only while this column shows a waiting row.
     fn depends_on_mark_in(&self, column: &str) -> bool {
         const WAITING: &str = "pending ispending waiting iswaiting unsent unpublished unprocessed";
@@ -45,16 +61,24 @@ impl UniqueIndex {
 }
 
 impl OutboxFields {
-    /// A problem for each index that can swallow events. An index with the event's own id only drops duplicates.
-    pub fn unique_index_problems(&self, table: OutboxTable<'_>, indexes: &[UniqueIndex]) -> Vec<ColumnProblem> {
-        let processor = self.processor_for_table(table.name_case, table.schema, table.name);
+    /// Whether the index can swallow events. An index with the event's own id only drops duplicates.
+    pub fn can_index_swallow_events(&self, case: NameCase, schema: &str, table: &str, index: &UniqueIndex) -> bool {
+        let processor = self.processor_for_table(case, schema, table);
         let Some(processor) = processor.filter(|found| !found.permits_unique_indexes && found.layout.is_none()) else {
-            return Vec::new();
+            return false;
         };
         let is_id = |column: &String| {
             matches_any_ignoring_affixes(column, "id uuid guid")
                 || matches!(&processor.id, EventIdField::Named(name) | EventIdField::Joined { name, .. }
                     if column_names_match_loosely(name, column))
+        };
+        !index.has_generated_id && !index.columns.iter().any(is_id)
+    }
+
+    /// A problem for each index that can swallow events.
+    pub fn unique_index_problems(&self, table: OutboxTable<'_>, indexes: &[UniqueIndex]) -> Vec<ColumnProblem> {
+        let Some(processor) = self.processor_for_table(table.name_case, table.schema, table.name) else {
+            return Vec::new();
         };
         let is_of_poller = |index: &UniqueIndex, column: &str| {
             let mut marked = self.marks.iter().flat_map(MarksConfig::columns);
@@ -64,29 +88,28 @@ impl OutboxFields {
         };
         let judge = |index: &UniqueIndex| {
             let UniqueIndex { name, drop_sql, .. } = index;
-            let (severity, text) = match table.columns.iter().find(|column| is_of_poller(index, column)) {
-                Some(column) => (
+            let mark = table.columns.iter().find(|column| is_of_poller(index, column));
+            match mark.filter(|_| !index.spares_new_events()) {
+                Some(column) => table.build_column_problem(
                     Severity::RefusesStart,
                     diagnosis!(
                         "has the unique index `{name}`, which depends on `{column}` and allows only one waiting row for \
                          each value. An event that conflicts with that row is never sent"
-                    ),
+                    )
+                    .with_remedy(format!("let the application insert a new row for each event, and run {drop_sql}. {PERMIT}")),
                 ),
-                None => (
+                None => table.build_column_problem(
                     Severity::Warning,
                     diagnosis!(
                         "has the unique index `{name}`. If the application ignores a conflict with it, or updates the \
                          earlier row, that event is never sent"
-                    ),
+                    )
+                    .with_remedy(format!("let the application insert a new row for each event. {PERMIT}")),
                 ),
-            };
-            let remedy = format!(
-                "let the application insert a new row for each event, and run {drop_sql}. If a conflict only means a \
-                 duplicate, set `on_update: skip` in the outbox processor"
-            );
-            table.build_column_problem(severity, text.with_remedy(remedy))
+            }
         };
-        let is_harmless = |index: &UniqueIndex| index.has_generated_id || index.columns.iter().any(is_id);
-        indexes.iter().filter(|index| !is_harmless(index)).map(judge).collect()
+        let is_risky =
+            |index: &&UniqueIndex| self.can_index_swallow_events(table.name_case, table.schema, table.name, index);
+        indexes.iter().filter(is_risky).map(judge).collect()
     }
 }

@@ -211,6 +211,15 @@ impl BinlogAssembler {
         let count = count.map_err(|source| self.unreadable_row_error(group, name, source))?;
         match self.tables.outbox_operation_skip_reason(operation) {
             Some(reason) => {
+                let is_new_update = operation == Operation::Update
+                    && !group.is_skipped
+                    && group.already_processed_rows_to_skip(name) < count
+                    && !self.may_skip_unreadable_changes();
+                let guard = self.upserts.as_ref().filter(|_| is_new_update);
+                if let Some(index) = guard.and_then(|guard| guard.find_index(table, rows)) {
+                    let (table, place) = (name.to_string(), self.place.clone());
+                    return Err(MysqlError::Upsert { table, index, place });
+                }
                 self.skip_rows(group, name, count, reason);
                 Ok(())
             }

@@ -20,6 +20,7 @@ pub(crate) mod tables;
 #[cfg(test)]
 mod tests;
 mod transaction;
+mod upserts;
 mod xa;
 
 use std::collections::VecDeque;
@@ -49,6 +50,7 @@ pub(crate) use self::change::rows_kind_to_operation;
 pub(crate) use self::columns::PendingTableLookup;
 pub(crate) use self::gtid_switch::GtidSwitch;
 use self::large_event::LargeRows;
+pub(crate) use self::upserts::UpsertGuard;
 use super::error::MysqlError;
 use super::history::SchemaTracker;
 use super::sql::statement::TableName;
@@ -92,6 +94,8 @@ pub(crate) struct BinlogAssembler {
     notices: TableChangeNotices,
     /// Whether the reader is a pipeline, which compares its outboxes with the binlog.
     pub(crate) reports_moments: bool,
+    /// `None` unless the reader is a pipeline.
+    pub(crate) upserts: Option<UpsertGuard>,
     /// Whether an XA transaction had a statement without its rows. Those rows appear only at its commit.
     has_xa_statement: bool,
     /// The GTIDs that were read while the position was still a file and an offset.
@@ -192,6 +196,7 @@ impl BinlogAssembler {
             renamed_outboxes: RenamedOutboxes::default(),
             notices: TableChangeNotices::default(),
             reports_moments: false,
+            upserts: None,
             has_xa_statement: false,
             seen_gtids: GtidSet::new(),
             gtid_switch: None,

@@ -6,7 +6,7 @@
 pub mod dev_catch_up;
 pub mod renamed_outboxes;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -29,6 +29,8 @@ pub struct TableCoverageResult {
     pub faults: Vec<Diagnosis>,
     /// One of the faults, for which a pipeline does not start.
     pub refusal: Option<Diagnosis>,
+    /// For each outbox that has one, the name of a unique index that can swallow events. Only MySQL and MariaDB fill it.
+    pub risky_indexes: BTreeMap<String, String>,
     /// Mistakes in the pipeline file, for which `tailpost check` fails and a running pipeline only warns.
     pub mistakes: Vec<Diagnosis>,
     /// Limits that may be intended. Events still arrive.
@@ -172,6 +174,11 @@ impl TableCoverageReport {
     /// Notes that the pipeline has no checkpoint.
     pub fn note_first_start(&self) {
         self.lock().is_first_start = true;
+    }
+
+    /// See [`TableCoverageResult::risky_indexes`].
+    pub fn risky_index_of(&self, table: &str) -> Option<String> {
+        self.lock().last.as_ref()?.risky_indexes.get(table).cloned()
     }
 
     pub fn has_faults(&self) -> bool {

@@ -150,7 +150,12 @@ pub(crate) async fn check_selected_tables(
     for ((table, rows), mut indexes) in outboxes.into_iter().zip(columns).zip(indexes) {
         // A table that keeps no rows has no conflicts.
         indexes.retain(|_| table.engine.as_deref() != Some("BLACKHOLE"));
-        let fields = &config.outbox_fields;
+        let (fields, (schema, name)) = (&config.outbox_fields, table.schema_and_name());
+        indexes.retain(|index| fields.can_index_swallow_events(selector.name_case(), schema, name, index));
+        let risky = indexes
+            .first()
+            .map(|index| (format!("{schema}.{name}"), index.name.clone()));
+        comparison.risky_indexes.extend(risky);
         let problems = outbox_columns::find_column_problems(rows, &indexes, fields, selector.name_case(), table);
         comparison.add_column_problems(problems);
     }
