@@ -91,10 +91,6 @@ impl BackfillPlan {
             return true;
         };
         pipeline.marks.is_some()
-            && pipeline
-                .backfill
-                .as_ref()
-                .is_some_and(BackfillConfig::has_limiting_condition)
     }
 
     /// A checksum of the settings that choose the rows.

@@ -49,6 +49,14 @@ pub(in crate::cli) fn judge_first_start<'a>(
             facts.may_log_have_events = !facts.outboxes.is_empty() || may_log_have_events(pipeline).await?;
         } else if !only_lost_rows {
             add_signs_of_other_relay(pipeline, &mut facts).await?;
+            if let Some(begins) = log_begins.filter(|_| facts.outboxes.iter().any(|outbox| outbox.obstacle.is_some())) {
+                // The log's time has whole seconds.
+                let since = begins + SignedDuration::from_secs(1);
+                let dated = sources::survey_outboxes(&pipeline.source, since, false).await?;
+                facts.has_log_all_rows = dated
+                    .iter()
+                    .all(|outbox| outbox.obstacle.is_none() || outbox.age == RowAge::AllNewer);
+            }
         }
         facts.decide(point)
     })
@@ -63,7 +71,7 @@ async fn add_signs_of_other_relay(pipeline: &Pipeline, facts: &mut FirstStartFac
         }
     }
     let are_all_readable = tables.len() == facts.outboxes.len();
-    if are_all_readable && facts.outboxes.iter().any(|outbox| outbox.age != RowAge::AllNewer) {
+    if are_all_readable && facts.outboxes.iter().any(|outbox| !outbox.age.seems_newer()) {
         let has_topic_column = tables.iter().any(|table| table.column_index("topic").is_some());
         facts.are_targets_empty = are_targets_empty(pipeline, has_topic_column).await.map_err(|error| {
             SourceError::Awaited(diagnosis!(

@@ -329,6 +329,22 @@ fn a_deltaforge_file_sends_rows_that_the_binlog_has_lost_or_halts_for_them(db: D
 }
 
 #[test]
+fn a_table_without_a_backfill_refuses_the_start_only_if_a_row_is_older_than_the_binlog() {
+    let server = OwnServer::of(Db::Mariadb, "");
+    let bed = with_outbox(Bed::on(Db::Mariadb, &server));
+    bed.app().run("ALTER TABLE outbox DROP id");
+    write(&bed, 0..=0, Rows::New);
+    bed.drop_log();
+    bed.app()
+        .run("INSERT INTO outbox (aggregate_id, payload, created_at) VALUES ('k', '1', now() + INTERVAL 1 MINUTE)");
+    let mut relay = bed.relay(&file(&bed, ""));
+    assert_halts(&mut relay, &REFUSAL);
+    bed.app().run("DELETE FROM outbox WHERE payload = '0'");
+    relay.run_once();
+    assert_values(&bed, 1..=1);
+}
+
+#[test]
 fn a_first_start_waits_for_a_prepared_transaction_whose_rows_the_binlog_has_lost() {
     let server = OwnServer::of(Db::Mariadb, "");
     let bed = with_outbox(Bed::on(Db::Mariadb, &server));
@@ -387,6 +403,33 @@ fn rows_deleted_from_an_interrupted_backfill_halt_it_before_the_later_rows(db: D
     assert_eq!(target.requests().len(), requests);
     run_once_with(&mut relay, "--accept-gap");
     assert_eq!(relay.count_log("backfill complete rows=6"), 1);
+}
+
+#[test]
+fn a_purge_of_marked_rows_does_not_halt_an_interrupted_first_start() {
+    let bed = with_outbox(Bed::new(Db::Postgres));
+    write(&bed, 1..=3, Rows::New);
+    let marks = "  marks: {published: {sent_at: '${now}'}}\n  delivery: {drain_timeout: 0s}\n";
+    let mut relay = bed.relay(&(file(&bed, "") + marks));
+    let target = Target::new(|_, _| Answer::Hold);
+    let sink = format!("{{type: http, config: {{id: k1, url: '{}'}}}}", target.url());
+    let kafka = bed.fill("{type: kafka, config: {id: k1, brokers: '<brokers>'}}");
+    let to_http = file(&bed, "")
+        .edit(&kafka, &sink)
+        .edit(&bed.fill("topic: '<topic>', "), "");
+    relay.rewrite(&(to_http + marks));
+    relay.start();
+    eventually(DEADLINE, "the saved count", || {
+        relay
+            .position()
+            .is_some_and(|saved| saved.backfill_position().unwrap().total.is_some())
+    });
+    relay.stop();
+    // A mark can come before the checkpoint that has its row.
+    bed.app().run("DELETE FROM outbox WHERE id = 1");
+    target.behave(|_, _| Answer::Status(200));
+    relay.run_once();
+    assert_eq!(relay.count_log("backfill complete rows=2"), 1);
 }
 
 #[test]

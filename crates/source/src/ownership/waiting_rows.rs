@@ -55,6 +55,8 @@ pub struct OutboxWithRows {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RowAge {
     AllNewer,
+    /// All rows are newer unless their times, which have no zone, are local times east of UTC.
+    NewerInUtc,
     SomeOlder,
     Unknown,
 }
@@ -76,8 +78,16 @@ pub struct FirstStartFacts {
     pub sent: Option<SentRows>,
     /// Whether no target has ever had a record in a topic of the pipeline.
     pub are_targets_empty: bool,
+    /// Whether the rows that no backfill can send are all newer than the log's beginning.
+    pub has_log_all_rows: bool,
     /// Whether the log may have a selected event before its end.
     pub may_log_have_events: bool,
+}
+
+impl RowAge {
+    pub fn seems_newer(self) -> bool {
+        matches!(self, Self::AllNewer | Self::NewerInUtc)
+    }
 }
 
 impl StartPoint {
@@ -112,7 +122,7 @@ impl FirstStartFacts {
             return if may_skip { Err(refuse_latest(end)) } else { Ok(None) };
         }
         let only_lost_rows = point.only_asks_for_lost_rows(self.is_deltaforge_file);
-        let is_log_whole = matches!(point, StartPoint::OldestLog { begins: None, .. });
+        let is_log_whole = self.has_log_all_rows || matches!(point, StartPoint::OldestLog { begins: None, .. });
         for outbox in &self.outboxes {
             let reason = match (&outbox.obstacle, &self.sent) {
                 (Some(obstacle), _) if only_lost_rows && outbox.age == RowAge::SomeOlder => {
@@ -124,7 +134,7 @@ impl FirstStartFacts {
                 _ if matches!(point, StartPoint::NewSlot { is_latest: true }) => {
                     "`start: latest` would skip them".to_owned()
                 }
-                _ if outbox.age != RowAge::AllNewer && !self.are_targets_empty => {
+                _ if !outbox.age.seems_newer() && !self.are_targets_empty => {
                     "they may be older than an hour, and the target may have them from another relay".to_owned()
                 }
                 _ => continue,
@@ -150,8 +160,13 @@ impl FirstStartFacts {
             }
             None => ("them all", "true".to_owned()),
         };
+        let all = if backfill == "true" {
+            ""
+        } else {
+            ". If no relay has sent any row, write `true` as the backfill"
+        };
         let remedies = Remedies::default().with_advice(format!(
-            "to send {which}, {first}give the source a `start.backfill`: `start: {{backfill: {backfill}}}`"
+            "to send {which}, {first}give the source a `start.backfill`: `start: {{backfill: {backfill}}}`{all}"
         ));
         let position = match point {
             StartPoint::OldestLog { end, .. } => end.to_setting(),
@@ -252,6 +267,7 @@ mod tests {
     const UNREADABLE: Edit = |facts| facts.outboxes[0] = OutboxWithRows::unreadable("t", TableError::NoGtids);
     const EMPTY_TARGET: Edit = |facts| facts.are_targets_empty = true;
     const LOGGED: Edit = |facts| facts.may_log_have_events = true;
+    const IN_LOG: Edit = |facts| facts.has_log_all_rows = true;
     const DELTAFORGE: Edit = |facts| facts.is_deltaforge_file = true;
     const MARKED: Edit = |facts| {
         facts.sent = Some(SentRows {
@@ -285,6 +301,7 @@ mod tests {
             (&whole, &[NO_KEY, MARKED], "refuse"),
             (&whole, &[UNREADABLE, EMPTY_TARGET], "refuse"),
             (&purged, &[NO_KEY], "refuse"),
+            (&purged, &[NO_KEY, IN_LOG], "nothing"),
             (&purged, &[DELTAFORGE, OLD], "send"),
             (&purged, &[DELTAFORGE, UNREADABLE], "nothing"),
             (&purged, &[DELTAFORGE, NO_KEY, OLD], "refuse"),

@@ -118,14 +118,22 @@ async fn find_age(
         let (column, kind) = (&table.columns[time.at].quoted, table.column_kind(time.at));
         time_range_condition(&TimeRange { since, until }, column, kind, &time.form)
     };
-    let not_recent = format!(
-        "({}) IS NOT TRUE",
-        is_in(Some(since), Timestamp::now() + MAX_CLOCK_SKEW)
-    );
-    if connection.count_rows_up_to(table, &not_recent, 1).await.ok()? == 0 {
-        return Some(RowAge::AllNewer);
-    }
     let margin = MAX_ZONE_OFFSET * i32::from(table.lacks_time_zone(&time));
+    let not_recent = |since| {
+        format!(
+            "({}) IS NOT TRUE",
+            is_in(Some(since), Timestamp::now() + MAX_CLOCK_SKEW)
+        )
+    };
+    if connection.count_rows_up_to(table, &not_recent(since), 1).await.ok()? == 0 {
+        let is_near = !margin.is_zero()
+            && connection
+                .count_rows_up_to(table, &not_recent(since + margin), 1)
+                .await
+                .ok()?
+                > 0;
+        return Some(if is_near { RowAge::NewerInUtc } else { RowAge::AllNewer });
+    }
     let older = is_in(None, since - margin);
     (connection.count_rows_up_to(table, &older, 1).await.ok()? > 0).then_some(RowAge::SomeOlder)
 }
