@@ -213,3 +213,94 @@ fn one_refill_covers_the_hidden_rows_of_all_outboxes() {
     relay.run_once();
     assert_arrived_in_order(&bed, 1..=2);
 }
+
+#[test]
+fn a_counter_that_begins_anew_in_a_recreated_outbox_hides_no_row() {
+    for is_restarted in [false, true] {
+        let bed = with_table(Bed::new(Db::Postgres), Shape::Counter);
+        bed.admin()
+            .run(&bed.fill("CREATE PUBLICATION <publication> FOR TABLE events"));
+        let mut relay = relay_after_two_events(&bed, "");
+        relay.start_ready();
+        let create = create_table_sql(Db::Postgres, "events", Shape::Counter);
+        bed.app().run(&format!("DROP TABLE events CASCADE; {create}"));
+        write(&bed, 3..=5);
+        relay.wait_not_captured(&["does not publish"]);
+        if is_restarted {
+            relay.stop();
+        }
+        bed.admin()
+            .run(&bed.fill("ALTER PUBLICATION <publication> ADD TABLE events"));
+        write(&bed, 6..=6);
+        if is_restarted {
+            relay.start();
+        }
+        relay.wait_halted(&["the log lacks 3 rows of `public.events`"]);
+        run_once_with(&mut relay, "--refill");
+        assert_arrived_in_order(&bed, 1..=6);
+    }
+}
+
+#[test]
+fn rows_that_a_migration_copies_into_a_new_outbox_are_not_missed() {
+    let bed = with_table(Bed::new(Db::Postgres), Shape::Counter);
+    bed.admin()
+        .run(&bed.fill("CREATE PUBLICATION <publication> FOR TABLE events"));
+    let mut relay = relay_after_two_events(&bed, "");
+    bed.app().run(
+        "CREATE TABLE copy (LIKE events INCLUDING ALL); INSERT INTO copy SELECT * FROM events; \
+         ALTER SEQUENCE events_seq_seq OWNED BY copy.seq",
+    );
+    bed.swap("events", "copy");
+    bed.admin()
+        .run(&bed.fill("ALTER PUBLICATION <publication> ADD TABLE events"));
+    write(&bed, 3..=3);
+    relay.run_once();
+    assert_eq!(bed.values(3), ["1", "2", "3"]);
+}
+
+#[test]
+fn evidence_halts_if_a_missed_row_can_lie_behind_an_earlier_one() {
+    const INSERT: &str = "INSERT INTO events (aggregate_id, payload";
+    let ahead =
+        format!("{INSERT}, created_at) VALUES ('k', '1', now() + interval '1 hour'); {INSERT}) VALUES ('k', '2')");
+    let blocks = format!("{INSERT}, n) VALUES ('k', '1', 1), ('k', '2', 51)");
+    let assigned = "ALTER TABLE events DROP id, ADD n bigint PRIMARY KEY DEFAULT 2";
+    for (shape, change, rows) in [(Shape::Time, "SELECT", ahead), (Shape::Neither, assigned, blocks)] {
+        let bed = with_table(Bed::new(Db::Postgres), shape);
+        bed.app().run(&format!("{change}; {rows}"));
+        let mut relay = kept_rows::relay(&bed, "", "");
+        relay.run_once();
+        if shape == Shape::Time {
+            write(&bed, 3..=3);
+            relay.run_once();
+        }
+        bed.run_outside_the_log("events", &format!("{INSERT}) VALUES ('k', '4')"));
+        assert_once_halts(&mut relay, &["the log may lack rows of `public.events`"]);
+        run_once_with(&mut relay, "--refill");
+        assert!(first_copies(&bed).contains(&4), "{shape:?}");
+    }
+}
+
+#[test]
+fn evidence_holds_the_next_event_back_while_the_comparison_gets_no_connection() {
+    let bed = with_table(Bed::new(Db::Postgres), Shape::Counter);
+    let run = |statements: &str| bed.admin().run(&bed.fill(statements));
+    run("CREATE PUBLICATION <publication> FOR TABLE events");
+    let mut relay = relay_after_two_events(&bed, "");
+    run("ALTER DATABASE <name> CONNECTION LIMIT 1");
+    relay.expect_error("not captured");
+    relay.start();
+    relay.wait_log("cannot compare the outbox's rows");
+    run("ALTER PUBLICATION <publication> SET (publish = '')");
+    run(&inserts("events", 3..=3));
+    relay.wait_log("does not publish INSERTs");
+    run("ALTER PUBLICATION <publication> SET (publish = 'insert')");
+    run(&inserts("events", 4..=4));
+    eventually(DEADLINE, "a third attempt", || {
+        relay.count_log("too many connections") > 3
+    });
+    run("ALTER DATABASE <name> CONNECTION LIMIT -1");
+    relay.wait_halted(&["the log lacks 1 row of `public.events`"]);
+    assert_arrived_in_order(&bed, 1..=2);
+}

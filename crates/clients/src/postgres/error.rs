@@ -181,7 +181,9 @@ impl PostgresServerError {
             }
             "42501" => Some("grant the missing privilege to the role, or let an administrator run the statement"),
             "53400" if self.message.contains("temp_file_limit") => Some("raise temp_file_limit for the role"),
-            "53400" | "53300" => Some("raise max_replication_slots, max_wal_senders or max_connections"),
+            "53400" | "53300" => {
+                Some("raise max_replication_slots, max_wal_senders, max_connections or the CONNECTION LIMIT")
+            }
             _ => pooler::remedy_for_refusal(self),
         };
         remedy.map(str::to_owned)

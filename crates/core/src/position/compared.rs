@@ -23,6 +23,9 @@ pub struct ComparedOutboxes {
     /// A refill or an operator has answered all evidence in the log before this place.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub answered_until: Option<LogCoordinates>,
+    /// The end of the log at the first start, until the log is read that far. A table that was created before has not come back.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub first_log_end: Option<LogCoordinates>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -42,6 +45,12 @@ pub struct ComparedOutbox {
     /// `None` while nothing shows which rows the log must have brought.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub known: Option<KnownValues>,
+    /// The event's time in the last row that was read. With a counter, that is the row with the highest value.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub last_time: Option<i64>,
+    /// The highest value that the table had before it was created again, until the new table is compared.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub former: Option<i64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub evidence: Option<GapEvidence>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -51,7 +60,7 @@ pub struct ComparedOutbox {
 }
 
 /// The column by which the newer rows of an outbox are found.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GrowingColumn {
     pub name: String,
     /// Whether its values are times, which count as microseconds since 1970. Otherwise they are integers.
@@ -60,6 +69,12 @@ pub struct GrowingColumn {
     /// The columns that tell apart the rows with one value; empty for a counter.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub key: Vec<String>,
+    /// For a counter, the column with the event's time. It tells the rows of two tables with one name apart.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub time: Option<Box<Self>>,
+    /// Whether the application chooses the numbers, perhaps from several blocks at once.
+    #[serde(default, skip_serializing_if = "Not::not")]
+    pub is_assigned: bool,
     /// Changes with the columns' types and the publication's row filter.
     pub checksum: u32,
 }

@@ -6,6 +6,7 @@ use jiff::Timestamp;
 use jiff::civil::DateTime;
 use jiff::tz::Offset;
 use tailpost_config::OutboxFields;
+use tailpost_config::column_names::name_contains_any_part;
 use tailpost_config::pipeline::find_column;
 use tailpost_core::position::GrowingColumn;
 use tailpost_core::report::{Diagnosis, diagnosis};
@@ -56,11 +57,18 @@ impl ComparableTable {
         let types = cells.iter().map(|at| &table.table.columns[*at]);
         let types = Vec::from_iter(types.map(|column| format!("{:?}", column.declared)));
         let filter = table.published.as_deref().unwrap_or_default();
-        let column = GrowingColumn {
+        let describe = |at: usize| GrowingColumn {
             name: table.table.columns[at].name.clone(),
             is_time: table.column_kind(at) != ColumnKind::Integer,
+            ..GrowingColumn::default()
+        };
+        let time = find_time_column(&table, fields).filter(|_| is_counter);
+        let column = GrowingColumn {
             key: table.column_names(&key),
+            time: time.map(describe).map(Box::new),
+            is_assigned: is_counter && !matches!(table.columns[at].usable_as, ColumnUse::Counter { .. }),
             checksum: crc32fast::hash((types.concat() + filter).as_bytes()),
+            ..describe(at)
         };
         Ok(Self {
             table,
@@ -82,17 +90,24 @@ impl ComparableTable {
 fn choose_column(table: &TableDescription, fields: &OutboxFields) -> Option<(usize, bool)> {
     let is_counter = |at: &usize| matches!(table.columns[*at].usable_as, ColumnUse::Counter { .. });
     let counters = (0..table.columns.len()).filter(is_counter);
-    let time = find_column(&table.table, fields.fields_for_table(&table.table).event_time_column).filter(|at| {
-        let column = &table.columns[*at];
-        let is_time = matches!(column.usable_as, ColumnUse::Time | ColumnUse::LocalTime);
-        (is_time || table.column_kind(*at) == ColumnKind::Integer) && !column.follows_updates && !table.key.is_empty()
-    });
+    let time = find_time_column(table, fields).filter(|_| !table.key.is_empty());
     // The application's own numbers grow too, though perhaps in blocks.
     let number = Some(&table.key).filter(|key| key.len() == 1 && table.has_integer_key());
     let candidates = (counters.map(|at| (at, true)))
         .chain(time.map(|at| (at, false)))
         .chain(number.map(|key| (key[0], true)));
     candidates.min_by_key(|(at, _)| !table.columns[*at].is_indexed)
+}
+
+/// The column with the event's time, unless an UPDATE may change it.
+fn find_time_column(table: &TableDescription, fields: &OutboxFields) -> Option<usize> {
+    const CHANGING: &str = "updat modif availab retry next schedul attempt";
+    find_column(&table.table, fields.fields_for_table(&table.table).event_time_column).filter(|at| {
+        let column = &table.columns[*at];
+        let is_time = matches!(column.usable_as, ColumnUse::Time | ColumnUse::LocalTime);
+        let may_change = column.follows_updates || name_contains_any_part(&table.table.columns[*at].name, CHANGING);
+        (is_time || table.column_kind(*at) == ColumnKind::Integer) && !may_change
+    })
 }
 
 /// The indexes of the column and of its key in a table of the log; `None` if one is missing.
@@ -156,7 +171,7 @@ mod tests {
             name: "at".to_owned(),
             is_time,
             key: key.iter().map(ToString::to_string).collect(),
-            checksum: 0,
+            ..GrowingColumn::default()
         }
     }
 

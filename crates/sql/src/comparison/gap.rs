@@ -58,7 +58,14 @@ fn describe_outbox(name: &str, missed: &MissedRows) -> String {
             format!("the log lacks at least {rows} of `{name}`: {cause}")
         }
         Some(cause) => format!("the log lacks {rows} of `{name}`: {cause}"),
-        None => format!("the log lacks {rows} that `{name}` has: a session may have written them without logging"),
+        None => {
+            let time = missed.first.as_ref().filter(|(column, _)| !column.key.is_empty());
+            let update = time.map(|(column, _)| format!(", or changed their `{}`", column.name));
+            format!(
+                "the log lacks {rows} that `{name}` has: a session may have written them without logging{}",
+                update.unwrap_or_default()
+            )
+        }
     }
 }
 

@@ -102,6 +102,9 @@ impl Comparison {
         place: Option<LogCoordinates>,
         sent: Option<&Position>,
     ) {
+        if place.is_some() && place <= self.outboxes.common().first_log_end {
+            return;
+        }
         let now = self.clock;
         let read_by = self.start.as_ref().or(sent).and_then(Position::reader_identity);
         let first_run = read_by.and_then(|read_by| read_by.history.first_run.as_ref());
@@ -234,7 +237,7 @@ impl Comparison {
             }
         }
         if held.batch.is_none() {
-            self.ending = Some(TableError::ReadAhead);
+            self.ending = Some(TableError::ReadAhead.into());
         }
         held.batch
     }

@@ -125,7 +125,7 @@ struct Comparison {
     /// The number of periodic comparisons that are still to begin; `None` unless the stream has reached its end.
     sweeps_left: Option<u8>,
     /// The error with which the stream ends, once a last batch has carried the state to the checkpoint.
-    ending: Option<TableError>,
+    ending: Option<SourceError>,
     schedule: rounds::Schedule,
     questions: mpsc::Sender<Question>,
     answers: mpsc::Receiver<Result<Answer, SourceError>>,
@@ -164,6 +164,9 @@ impl RowComparison {
             // A schema's name may have a dot too.
             table.contains('.') || selected.selects_table(facts.name_case, schema, table)
         });
+        if log.batches.last_sent_position().is_none() || recovery == RecoveryOverride::FromSlot {
+            stored.first_log_end = Some(facts.log_end);
+        }
         let mut moments = facts.moments;
         if recovery != RecoveryOverride::Nothing {
             if let Some(gap) = gap::open_gap(&stored, true).filter(|_| recovery == RecoveryOverride::AcceptGap) {
@@ -301,7 +304,11 @@ impl Comparison {
         if self.read_to.is_none() {
             return Ok(None);
         }
-        let released = self.release_or_ask()?;
+        let released = self.release_or_ask();
+        let ends = released.as_ref().zip(self.outboxes.common().first_log_end);
+        if ends.is_some_and(|(batch, first_end)| batch.end.log_coordinates() >= first_end) {
+            self.outboxes.common_mut().first_log_end = None;
+        }
         let stored = Arc::clone(self.outboxes.store());
         if std::mem::take(&mut self.is_alert_outdated) && !self.is_halting {
             self.report
@@ -324,24 +331,28 @@ impl Comparison {
             if self.held.has_dropped_events() {
                 log.batches.record_evidence(SourceEvidence::Working);
             }
-            return self.ending.take().map_or(Ok(None), |error| Err(error.into()));
+            return self.ending.take().map_or(Ok(None), Err);
         };
         batch.end.set_compared_outboxes(Some(Arc::clone(&stored)));
         (self.start, self.handed_over) = (None, Some(stored));
         Ok(Some(batch))
     }
 
-    fn release_or_ask(&mut self) -> Result<Option<LogBatch>, SourceError> {
+    fn release_or_ask(&mut self) -> Option<LogBatch> {
         if self.ending.is_some() {
-            return Ok(None);
+            return None;
         }
-        self.advance_rounds()?;
+        if let Err(error) = self.advance_rounds() {
+            // The next stream reads these batches again, and needs the evidence.
+            (self.ending, self.held) = (Some(error), HeldBatches::default());
+            return None;
+        }
         while self.held.first().is_none() || self.find_obstacle().is_some() {
             if !self.ask_next_question() {
-                self.ending = self.find_end();
-                return Ok(None);
+                self.ending = self.find_end().map(SourceError::from);
+                return None;
             }
         }
-        Ok(self.release())
+        self.release()
     }
 }

@@ -8,7 +8,7 @@ use tailpost_core::position::{ComparedOutbox, KnownValues, MissedRows};
 use tailpost_source::LogEnd;
 
 use super::Tick;
-use super::column::{ComparableTable, find_cells, last_point_of, point_of, value_of};
+use super::column::{ComparableTable, find_cells, last_point_of, parse_value, point_of, value_of};
 use super::known_rows::{KnownRows, Point, Run};
 use super::queries::{FoundRows, ListedOutbox, MAX_LISTED_HOLES, RowQuestion};
 use super::rounds::MAX_FAILURES;
@@ -21,6 +21,8 @@ const RECHECKED_RUNS: usize = 2000;
 const MAX_IDLE_SWEEPS: u8 = 5;
 /// An outbox with many holes is compared early after this many rows.
 const MAX_UNCOMPARED_ROWS: usize = 500_000;
+/// If the last row is this much older than an earlier one, that earlier row is dated ahead.
+const MAX_LATENESS_US: i64 = 60_000_000;
 
 #[derive(Debug, Default)]
 pub(super) struct Outbox {
@@ -33,8 +35,6 @@ pub(super) struct Outbox {
     sent_top: Option<Point>,
     /// The holes up to this point were empty at the last comparison.
     compared_top: Option<Point>,
-    /// The last value that the table had before it was created again.
-    former: Option<i64>,
     /// The id that a listing has replaced, perhaps before the source reports the new table.
     pub(super) former_id: Option<u32>,
     /// `None` if the last listing lacked the table.
@@ -108,7 +108,7 @@ impl Outbox {
             .map(|column| {
                 let (sent_top, compared_top) = (self.sent_top, self.compared_top);
                 let mut holes = Vec::new();
-                if column.key.is_empty() && self.former.is_none() {
+                if column.key.is_empty() {
                     let sent = self
                         .known
                         .holes()
@@ -120,7 +120,7 @@ impl Outbox {
                     holes.reverse();
                 }
                 KnownValues {
-                    highest: sent_top.map(|point| value_of(column, point)).max(self.former),
+                    highest: sent_top.map(|point| value_of(column, point)),
                     holes,
                 }
             });
@@ -167,16 +167,19 @@ impl Outbox {
     /// Begins anew: the rows that the table has at the next query count as read.
     pub(super) fn forget_rows(&mut self) {
         (self.known, self.has_baseline) = (KnownRows::default(), false);
-        (self.sent_top, self.compared_top, self.former, self.round) = (None, None, None, None);
+        (self.sent_top, self.compared_top, self.round) = (None, None, None);
+        (self.facts.former, self.facts.last_time) = (None, None);
     }
 
-    /// The table was created again. If it continues the values of the former table, it may hold copies of that table's rows.
+    /// The table was created again. It may hold copies of the former table's rows.
     pub(super) fn note_comeback(&mut self) {
         let highest = self.facts.column.as_deref().zip(self.sent_top);
-        let former = highest.map(|(column, top)| value_of(column, top)).max(self.former);
-        let has_baseline = self.has_baseline;
+        let former = highest
+            .map(|(column, top)| value_of(column, top))
+            .max(self.facts.former);
+        let (has_baseline, last_time) = (self.has_baseline, self.facts.last_time);
         self.forget_rows();
-        (self.former, self.has_baseline) = (former, has_baseline);
+        (self.facts.former, self.facts.last_time, self.has_baseline) = (former, last_time, has_baseline);
     }
 
     /// Notes inserted rows of one table. Returns their lowest and highest point; `None` if they cannot be compared.
@@ -191,7 +194,8 @@ impl Outbox {
 
     fn add_points(&mut self, events: &[ChangeEvent]) -> Option<Run> {
         let column = self.facts.column.as_deref()?;
-        let cells = find_cells(column, events.first()?.change.inserted_row()?.0)?;
+        let (table, mut last_row) = events.first()?.change.inserted_row()?;
+        let cells = find_cells(column, table)?;
         let mut span = (Point::MAX, Point::MIN);
         for event in events {
             let (_, row) = event.change.inserted_row()?;
@@ -200,7 +204,16 @@ impl Outbox {
             if let Some(round) = &mut self.round {
                 round.suspects.remove(&point);
             }
+            if column.is_time || point > span.1 {
+                last_row = row;
+            }
             span = (span.0.min(point), span.1.max(point));
+        }
+        let is_last = column.is_time || self.sent_top <= Some(span.1);
+        if is_last && self.facts.former.is_none() {
+            let time = column.time.as_deref().or(Some(column).filter(|column| column.is_time));
+            self.facts.last_time =
+                time.and_then(|time| parse_value(time, last_row.values.get(table.column_index(&time.name)?)?));
         }
         Some(span)
     }
@@ -251,7 +264,7 @@ impl Outbox {
             return false;
         }
         let is_covered = round.is_some_and(|round| round.asked_at > doubt_at && round.covers >= Some(top));
-        let has_no_hole = self.former.is_none() && self.known.floor() >= Some(top);
+        let has_no_hole = self.facts.former.is_none() && self.known.floor() >= Some(top);
         self.compared_at > at || !has_evidence && (is_covered || has_no_hole)
     }
 
@@ -288,9 +301,9 @@ impl Outbox {
         RowQuestion {
             table,
             known: self.has_baseline.then(|| self.known.clone()),
-            former: self.former,
+            former: self.facts.former.map(|highest| (highest, self.facts.last_time)),
             is_bounded,
-            wants_highest: !is_held || has_evidence || !self.has_baseline || self.former.is_some(),
+            wants_highest: !is_held || has_evidence || !self.has_baseline || self.facts.former.is_some(),
             has_evidence,
         }
     }
@@ -301,9 +314,9 @@ impl Outbox {
             return false;
         };
         let highest = found.highest.map(|value| last_point_of(&column, value));
-        let former = self.former.take().map(|value| last_point_of(&column, value));
+        self.facts.former = None;
         let inherited = if self.has_baseline {
-            former.filter(|former| highest >= Some(*former))
+            found.copied_until
         } else {
             highest.max(round.top)
         };
@@ -377,6 +390,14 @@ impl Outbox {
             first,
             cause: earlier.cause.or(cause),
         });
+    }
+
+    /// Whether a new row can lie among those that count as read. A comparison that finds nothing then refutes no evidence.
+    pub(super) fn can_overlook_rows(&mut self) -> bool {
+        let Some(column) = &self.facts.column else { return false };
+        let floor = self.known.floor().map(|point| value_of(column, point));
+        let times = self.facts.last_time.zip(floor).filter(|_| column.is_time);
+        column.is_assigned || times.is_some_and(|(last, floor)| last.saturating_add(MAX_LATENESS_US) < floor)
     }
 
     /// Whether the table was in use before the evidence. A table that was just created always joins the publication anew.

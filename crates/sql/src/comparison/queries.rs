@@ -39,8 +39,8 @@ pub(super) struct RowQuestion {
     pub(super) table: Arc<ComparableTable>,
     /// `None` to ask only for the highest value.
     pub(super) known: Option<KnownRows>,
-    /// The last value that the table had before it was created again.
-    pub(super) former: Option<i64>,
+    /// The highest value and the last time that the table had before it was created again.
+    pub(super) former: Option<(i64, Option<i64>)>,
     /// Whether to leave out the rows beyond the known ones, which in a backlog are many.
     pub(super) is_bounded: bool,
     pub(super) wants_highest: bool,
@@ -72,6 +72,8 @@ pub(super) struct ListedOutbox {
 pub(super) struct FoundRows {
     /// The table's highest value, if it was asked for; `None` for an empty table.
     pub(super) highest: Option<i64>,
+    /// The rows up to this point are copies from the former table.
+    pub(super) copied_until: Option<Point>,
     /// The rows that are not known. The log has not brought them yet, or never will.
     pub(super) suspects: BTreeSet<Point>,
     /// Whether there may be further suspects beyond the last one.
@@ -172,10 +174,11 @@ pub(crate) async fn query_highest_value(
     connection: &mut TableConnection,
     table: &TableDescription,
     column: &GrowingColumn,
+    condition: &str,
 ) -> Result<Option<i64>, SourceError> {
     let quoted = &table.columns[table.column_index(&column.name, "restore that column")?].quoted;
     let mut cell = None;
-    let statement = format!("SELECT max({quoted}) FROM {}", table.quoted);
+    let statement = format!("SELECT max({quoted}) FROM {} WHERE {condition}", table.quoted);
     connection
         .for_each_row(&statement, &mut |mut cells| cell = cells.pop().flatten())
         .await?;
@@ -196,13 +199,27 @@ async fn find_suspects(connection: &mut TableConnection, question: RowQuestion) 
     }
     let mut found = FoundRows::default();
     if question.wants_highest {
-        found.highest = query_highest_value(connection, table, column).await?;
+        found.highest = query_highest_value(connection, table, column, "TRUE").await?;
     }
     let Some(mut known) = question.known else {
         return Ok(Answer::Rows(found));
     };
-    if let Some(former) = question.former.filter(|former| found.highest >= Some(*former)) {
-        known.fill_up_to(last_point_of(column, former));
+    let copied_until = match (question.former, &column.time) {
+        // A counter can begin anew, so only the time shows a copy.
+        (Some((former, Some(last))), Some(time)) => {
+            let quoted_time = &table.columns[table.column_index(&time.name, "restore that column")?].quoted;
+            let (counter, last) = (comparable.quoted_column(), sql_literal(time, last));
+            let is_copy = format!("{counter} <= {former} AND {quoted_time} <= {last}");
+            query_highest_value(connection, table, column, &is_copy).await?
+        }
+        (Some((former, _)), _) if column.is_time || !column.key.is_empty() => {
+            Some(former).filter(|former| found.highest >= Some(*former))
+        }
+        _ => None,
+    };
+    found.copied_until = copied_until.map(|value| last_point_of(column, value));
+    if let Some(point) = found.copied_until {
+        known.fill_up_to(point);
     }
     let top = if question.wants_highest {
         found.highest

@@ -37,6 +37,7 @@ pub(super) struct Schedule {
     has_just_listed: bool,
     listing_failures: u8,
     has_warned_of_failure: bool,
+    has_warned_of_size: bool,
     /// All outboxes are due once a listing has begun after this tick.
     all_due_at: Option<Tick>,
     pub(super) due: BTreeSet<Arc<str>>,
@@ -55,6 +56,7 @@ impl Schedule {
             has_just_listed: false,
             listing_failures: 0,
             has_warned_of_failure: false,
+            has_warned_of_size: false,
             all_due_at: None,
             due: BTreeSet::new(),
             open: BTreeSet::new(),
@@ -169,6 +171,13 @@ impl Comparison {
             Ok(Answer::Rows(found)) => outbox.apply_answer(found),
             Ok(Answer::TooLarge | Answer::Listing(_)) => {
                 (outbox.is_too_large, outbox.round) = (true, None);
+                if !std::mem::replace(&mut self.schedule.has_warned_of_size, true) {
+                    log_failure!(
+                        warn,
+                        diagnosis!("`{name}` is too large to be compared with the log without an index")
+                            .with_remedy("create the index that `tailpost check` names")
+                    );
+                }
                 true
             }
             Err(error) => {
@@ -231,15 +240,18 @@ impl Comparison {
         let Some(round) = outbox.round.take() else { return };
         let has_had_rows = outbox.facts.has_had_rows || outbox.last_row_at > 0;
         let keeps_rows = !round.is_table_empty || self.has_cleanup || !has_had_rows;
+        let is_conclusive = keeps_rows && (round.is_table_empty || !outbox.can_overlook_rows());
         let evidence = outbox.facts.evidence.take_if(|_| round.has_evidence);
-        let is_unrefuted =
-            (evidence.as_ref()).is_some_and(|evidence| evidence.is_certain || !keeps_rows && outbox.is_established());
+        let is_unrefuted = (evidence.as_ref())
+            .is_some_and(|evidence| evidence.is_certain || !is_conclusive && outbox.is_established());
         let cause = evidence
             .map(|evidence| evidence.cause)
             .or(doubt.filter(|_| outbox.settled_at < self.doubt_at));
         if is_unrefuted || !round.suspects.is_empty() {
             self.is_alert_outdated = true;
-            outbox.note_missed(round.suspects.len(), round.suspects.first().copied(), cause);
+            // Overlooked rows can lie before the first suspect.
+            let first = round.suspects.first().filter(|_| is_conclusive || !is_unrefuted);
+            outbox.note_missed(round.suspects.len(), first.copied(), cause);
             if outbox.halts() {
                 return self.halt_for(name);
             }

@@ -138,7 +138,7 @@ pub(crate) async fn survey_gap(
         if let Some(missed) = survey.before.missed.get_mut(&name_in_log(&table.table))
             && let Some((column, _)) = &missed.first
         {
-            missed.highest = query_highest_value(&mut connection, table, column).await?;
+            missed.highest = query_highest_value(&mut connection, table, column, "TRUE").await?;
         }
     }
     let (mut highest_keys, mut empty_tables) = (HighestKeys::default(), 0);
