@@ -50,6 +50,8 @@ fn follow(stage: &mut Stage<'_>, line: &str) -> Option<String> {
             .then(|| flag_named(line, "--from-slot"));
     } else if line.contains("but the pipeline file selects") {
         stage.file.name.push('n');
+    } else if line.contains("to send the earlier events, remove `start`") {
+        stage.file.starts_at_latest = false;
     } else if line.contains("but it has a checkpoint file at") {
         move_position(stage, &stage.file.clone(), &["--store", "file"]);
     } else if line.contains("with the earlier pipeline file") {

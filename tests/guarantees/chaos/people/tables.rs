@@ -14,6 +14,7 @@ use crate::support::relay::COMPARE_INTERVAL;
 use crate::support::relay::Relay;
 use crate::support::{Bed, DEADLINE, Db, EditText, eventually, found};
 
+const MISSED_ROWS: &str = "not captured: the log lacks";
 const ROUNDS: usize = 2;
 /// The file's filter skips the rows whose number is a multiple of this.
 const FILTERED: u64 = 7;
@@ -136,16 +137,19 @@ impl TableStage {
     pub(super) fn bring_up(&mut self) {
         let mut flag: Option<String> = None;
         eventually(3 * DEADLINE, "a start without a halt", || {
-            if self.relay.runs() {
+            let has_alert = self.relay.count_log(MISSED_ROWS) > 0;
+            if self.relay.runs() && !has_alert {
                 return true;
             }
+            // The cleanup waits until somebody answers the alert.
+            flag = flag.take().or(has_alert.then(|| "--accept-gap".to_owned()));
             self.relay.end_anyhow(false);
             self.relay.start_with(&Vec::from_iter(flag.as_deref()));
-            let halt = self.relay.wait_ready_or_halted();
+            let halt = self.relay.wait_ready_or_halted_or(MISSED_ROWS);
             self.story
                 .push(format!("after row {}: start with {flag:?}: {halt:?}", self.last));
             flag = halt.as_deref().map(remedies::first_flag);
-            if halt.is_some() {
+            if halt.as_ref().is_some_and(|line| !line.contains(MISSED_ROWS)) {
                 self.owed.clear();
             }
             halt.is_none()
