@@ -269,8 +269,8 @@ END",
 fn plan_slot(slot: &str, exists: bool, setup: &mut ServerSetup) {
     setup.begin_section(&format!(
         "4. As a role with REPLICATION, outside any transaction or migration.
--- The slot keeps the server's WAL until tailpost has read the events in it. Limit that WAL:
---   ALTER SYSTEM SET max_slot_wal_keep_size = '10GB'; SELECT pg_reload_conf();
+-- The slot keeps the server's WAL until tailpost has read the events in it. Limit that WAL in the server's settings:
+--   max_slot_wal_keep_size = '10GB'
 -- If the pipeline will not run, drop the slot:
 --   SELECT pg_drop_replication_slot('{slot}');"
     ));

@@ -56,14 +56,18 @@ impl PublicationCoverage<'_> {
 
     /// The selected tables of which new rows do not reach the log, or only with a copy that is still due.
     pub(crate) fn tables_outside_log(&self) -> BTreeSet<String> {
+        let mut outside = self.names_outside_log(|_| true);
+        outside.extend(self.tables_awaiting_copy());
+        outside
+    }
+
+    /// Of the tables that the publication lacks, only those that pass the test count.
+    fn names_outside_log(&self, counts: impl Fn(&&TableFacts) -> bool) -> BTreeSet<String> {
         let has_inserts = self.publication.as_ref().is_some_and(|found| found.inserts);
         let outside = (self.catalog.tables.iter()).filter(|table| !has_inserts || table.unlogged.is_some());
-        let outside = outside.chain(self.missing_tables());
+        let outside = outside.chain(self.missing_tables().into_iter().filter(counts));
         let names = outside.flat_map(|table| table.ancestors.iter().chain([&table.name]));
-        names
-            .map(ToString::to_string)
-            .chain(self.tables_awaiting_copy())
-            .collect()
+        names.map(ToString::to_string).collect()
     }
 
     /// This look, after the earlier looks that `earlier` sums up.
@@ -89,6 +93,11 @@ impl PublicationCoverage<'_> {
     /// `selected` is the selection at the time of `before`; `None` if it is the present one.
     pub(crate) fn moments_since(&self, before: &SeenCatalog, selected: Option<&Scope>) -> Vec<Moment> {
         let (outside, publication) = (self.tables_outside_log(), &self.config.publication);
+        // tailpost adds a new child table with its rows.
+        let is_adopted = |table: &TableFacts| {
+            self.may_alter_publication() && table.ancestors.iter().any(|name| self.is_outbox(name))
+        };
+        let lacking = self.names_outside_log(|table| !is_adopted(table));
         let mut moments = Vec::new();
         let selected_ids = self.outbox_table_oids();
         let former_ids = before
@@ -113,7 +122,7 @@ impl PublicationCoverage<'_> {
                     place: None,
                 });
             }
-            let cause = if before.logged_ids.contains(&table.oid) && outside.contains(&name) {
+            let cause = if before.logged_ids.contains(&table.oid) && lacking.contains(&name) {
                 format!("publication `{publication}` lacked it or its INSERTs for a while, or it was unlogged")
             } else if !before.is_other_publication
                 && before

@@ -90,7 +90,13 @@ impl RowOrder {
         let aggregate = aggregate
             .map(|at| &table.columns[at])
             .filter(|column| column.usable_as != ColumnUse::Nothing);
-        let tied_in = aggregate.map(|_| self.names.join(", "));
+        // With the key in `order_by`, PostgreSQL's order of writing would no longer break the ties.
+        let accepted = if telling.is_empty() {
+            &self.names[..]
+        } else {
+            &self.names[..telling.len()]
+        };
+        let tied_in = aggregate.map(|_| accepted.join(", "));
         let (aggregate, counted, what) = match aggregate {
             Some(column) => (column.quoted.as_str(), "count(DISTINCT a)", "aggregates"),
             None => ("0", "coalesce(sum(n), 0)", "rows"),
