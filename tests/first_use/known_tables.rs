@@ -86,7 +86,7 @@ fn init_recognizes_the_table_of_each_outbox_library_and_builds_a_working_pipelin
     ] {
         let script = script(db, &format!("libraries/{library}.DB.sql"));
         let (table, event) = script.split_at(script.rfind("INSERT INTO").unwrap());
-        let record = Newcomer::with_tables(db, table).first_record(&[], event);
+        let record = Newcomer::with_tables(db, table).first_record(&["--backfill", "none"], event);
         let order = record["value"]
             .pointer(order)
             .expect(library)

@@ -65,7 +65,7 @@ fn a_second_init_warns_of_the_used_slot_and_backfill_and_republishes_a_recreated
 over_each!(a_generated_pipeline_skips_no_event_after_its_state_folder_is_deleted: #[ignore] mysql, #[ignore] mariadb);
 fn a_generated_pipeline_skips_no_event_after_its_state_folder_is_deleted(db: Db) {
     let user = Newcomer::with_tables(db, &format!("{TABLE}; INSERT INTO outbox VALUES ('old', '1')"));
-    let mut relay = user.set_up(&[]);
+    let mut relay = user.set_up(&["--backfill", "none"]);
     relay.run_once();
     std::fs::remove_dir_all(relay.state_dir()).unwrap();
     user.bed.app().run("INSERT INTO outbox VALUES ('new', '2')");

@@ -110,7 +110,7 @@ fn the_page_about_dead_letters_repairs_an_event_that_was_too_large() {
 #[ignore = "make test-all"]
 fn the_page_about_gaps_refills_a_lost_slot() {
     let operator = Operator::new();
-    let [commands, shown, ..] = operator.snippets::<5>(include_str!("../../docs/operate/gaps.md"));
+    let [commands, shown, ..] = operator.snippets::<6>(include_str!("../../docs/operate/gaps.md"));
     let bed = &operator.user.bed;
     bed.app().run(&operator.event.repeat(120));
     bed.drop_log();

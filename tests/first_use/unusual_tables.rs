@@ -49,7 +49,7 @@ fn init_warns_if_sample_rows_do_not_fit_their_column_names_and_never_prints_thei
             "{warning}: {ended:?}"
         );
     }
-    let record = user.first_record(&[], row);
+    let record = user.first_record(&["--backfill", "none"], row);
     assert_eq!(
         (&record["value"], &record["headers"]["df-event-id"]),
         (&json!({}), &json!("3"))

@@ -117,7 +117,7 @@ fn a_table_that_starts_or_stops_matching_the_selection_is_reported(db: Db) {
     assert_eq!(bed.values(2), ["1", "2"]);
 
     bed.run("CREATE TABLE new LIKE outbox; RENAME TABLE outbox TO renamed, new TO outbox; INSERT INTO renamed VALUES ('k', 3)");
-    relay.wait_not_captured(&[".renamed`"]);
+    relay.wait_halted(&[".renamed`", "`outbox.tables`"]);
 }
 
 over_each!(check_warns_if_foreign_key_cascades_are_not_written_to_the_binlog: #[ignore] mysql, #[ignore] mariadb);

@@ -75,7 +75,8 @@ impl Door {
     }
 
     /// Checks that an event arrives with this DSN, and that either all connections to the server are encrypted or none is.
-    /// A first start has three: the lock, the stream, and a short one that reads the date of its first transaction.
+    /// A first start has the lock, the stream, a short one that reads the date of its first transaction, and those that
+    /// read the outbox.
     fn lets_in(&self, dsn: &str, encrypted: bool) {
         println!("{dsn}");
         let mut admin = self.bed.admin();
@@ -84,7 +85,7 @@ impl Door {
         relay.start();
         relay.wait_ready();
         let shaken = self.handshakes(&mut admin) - before;
-        assert_eq!(shaken, if encrypted { 3 } else { 0 }, "{dsn}");
+        assert!(if encrypted { shaken >= 3 } else { shaken == 0 }, "{dsn}: {shaken}");
         self.bed.app().run("INSERT INTO outbox (payload) VALUES ('1')").unwrap();
         relay.wait_published(1);
         relay.sigterm();

@@ -104,7 +104,7 @@ fn every_form_of_outbox_insert_logged_in_statement_format_halts_the_pipeline(db:
 over_each!(every_form_of_outbox_insert_logged_in_statement_format_halts_the_pipeline:
     #[ignore] mysql, #[ignore] mariadb);
 
-fn statements_on_other_tables_are_counted_and_warned_of_once(db: Db) {
+fn statements_on_other_tables_are_counted_and_cause_no_warning(db: Db) {
     let (bed, mut relay, _server) = own(db, "");
     let mut wrong = bed.admin();
     wrong
@@ -133,13 +133,13 @@ fn statements_on_other_tables_are_counted_and_warned_of_once(db: Db) {
     assert_eq!(relay.skipped("outbox_delete"), 1);
     assert_eq!(
         relay.count_log("written to the binlog as a statement"),
-        1,
+        0,
         "{}",
         relay.log()
     );
     assert_eq!(values(&bed, 2), ["1", "2"]);
 }
-over_each!(statements_on_other_tables_are_counted_and_warned_of_once: #[ignore] mysql, #[ignore] mariadb);
+over_each!(statements_on_other_tables_are_counted_and_cause_no_warning: #[ignore] mysql, #[ignore] mariadb);
 
 fn the_housekeeping_of_a_managed_service_raises_no_warning(db: Db) {
     let (bed, mut relay, _server) = own(db, "");

@@ -8,7 +8,8 @@ use serde_json::Value;
 use crate::support::relay::Relay;
 use crate::support::{ANY_OUTBOX, DEADLINE, EditText, Emit, TestBed};
 
-const COLUMNS: &str = "(id SERIAL PRIMARY KEY, aggregate_id TEXT DEFAULT 'k', payload TEXT)";
+const COLUMNS: &str =
+    "(id SERIAL PRIMARY KEY, aggregate_id TEXT DEFAULT 'k', payload TEXT, created_at TIMESTAMPTZ DEFAULT now())";
 const ADDED: &str = "rows that were deleted before are lost";
 
 /// A running pipeline of the outboxes `o_*`, of which `o_a` exists.
@@ -46,13 +47,14 @@ fn rows_of_child_tables_arrive_as_rows_of_the_parent_table() {
     bed.run(&insert("chunks.c", 4));
     assert_eq!(bed.values(4), numbers(4));
 
-    bed.run("CREATE UNLOGGED TABLE chunks.d () INHERITS (o)");
-    relay.wait_not_captured(&["an unlogged table", "SET LOGGED"]);
     relay.stop();
     // After the drop, the catalog no longer shows the table's parent.
-    bed.run(&(insert("chunks.c", 5) + "DROP TABLE chunks.c, chunks.d"));
+    bed.run(&(insert("chunks.c", 5) + "DROP TABLE chunks.c"));
     relay.start();
     relay.wait_halted(&["`chunks.c`", "was dropped since"]);
+
+    bed.run("CREATE UNLOGGED TABLE chunks.d () INHERITS (o)");
+    relay.checked(1, &["an unlogged table", "SET LOGGED"]);
 }
 
 #[test]
@@ -75,7 +77,7 @@ fn a_replaced_outbox_is_added_to_the_publication_and_its_rows_arrive() {
     assert_eq!(bed.values(3), numbers(3));
     relay.wait_ready();
     bed.run(&insert("old", "skipped"));
-    relay.wait_not_captured(&["`public.old`", "`public.o_a`", "outbox.tables"]);
+    relay.wait_halted(&["`public.old`", "outbox.tables"]);
 }
 
 #[test]
@@ -201,15 +203,16 @@ fn a_new_table_is_not_added_to_the_publication_until_it_has_a_replica_identity()
 
 #[test]
 #[ignore = "make test-all"]
-fn unreadable_existing_rows_of_a_new_table_are_reported_and_later_rows_are_delivered() {
+fn unreadable_existing_rows_of_a_new_table_halt_until_the_gap_is_accepted() {
     let bed = TestBed::new();
     let mut relay = started(&bed);
     bed.run(&format!(
         "CREATE TABLE o_b {COLUMNS}; {} ALTER TABLE o_b ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY",
         insert("o_b", "hidden")
     ));
-    relay.wait_not_captured(&["`public.o_b`", "were not published"]);
+    relay.wait_halted(&["`public.o_b`", "could not be copied", "--accept-gap"]);
     bed.admin().batch_execute(&insert("o_b", 1)).unwrap();
+    relay.run_once_with(&["--accept-gap"]);
     assert_eq!(bed.values(1), ["1"]);
 }
 

@@ -470,6 +470,8 @@ fn a_row_written_while_the_publication_was_missing_halts_in_any_server_locale() 
             bed.admin().batch_execute(&bed.fill(statement)).unwrap();
         }
         relay.start();
+        relay.wait_halted(&["has joined publication"]);
+        relay.start_with(&["--accept-gap"]);
         relay.wait_halted(&["did not exist yet", "Publikation"]);
         bed.admin().batch_execute("ALTER ROLE repl NOREPLICATION").unwrap();
         relay.checked(1, &[r#"ALTER ROLE "repl" REPLICATION"#]);

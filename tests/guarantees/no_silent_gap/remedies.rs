@@ -134,10 +134,15 @@ fn loses_its_publication(pipeline: &str) {
         .admin()
         .query_one("SELECT quote_literal(pg_current_wal_lsn())", &[]);
     insert(&bed, 4);
-    let line = assert_halts(&mut relay, &["did not exist yet", "--accept-gap"]);
+    relay.checked(1, &["did not exist yet"]);
+    relay.start();
+    relay.wait_halted(&["has joined publication", "--accept-gap"]);
+    relay.start_with(&["--accept-gap"]);
+    let line = relay.wait_halted(&["did not exist yet", "--accept-gap"]);
     let advance = remedy::between(&line, "Otherwise run ", ", or better").unwrap();
     as_admin(&bed, &advance.edit("pg_current_wal_lsn()", noted.unwrap().get(0)));
-    run_once_with(&mut relay, "--accept-gap");
+    let number = remedy::between(&line, " --accept-gap=", " ").map(|number| format!("={number}"));
+    run_once_with(&mut relay, &format!("--accept-gap{}", number.unwrap_or_default()));
     assert_arrived(&bed, [1, 2, 4]);
 }
 

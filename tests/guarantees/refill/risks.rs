@@ -299,7 +299,7 @@ fn a_time_column_that_is_added_does_not_make_left_out_rows_new(db: Db) {
     bed.app().run(&format!(
         "ALTER TABLE events DROP created_at, {without_counter_key}, ADD PRIMARY KEY (id)"
     ));
-    let mut relay = kept_rows::relay(&bed, "latest", REFILL);
+    let mut relay = kept_rows::relay(&bed, kept_rows::FROM_NOW, REFILL);
     relay.start_ready();
     eventually(DEADLINE, "a horizon", || {
         relay.position().is_some_and(|saved| saved.reached_horizon().is_some())

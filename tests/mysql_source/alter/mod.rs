@@ -294,7 +294,10 @@ fn rows_of_a_mysql_table_with_hidden_columns_are_published() {
     relay.run_once();
     purge_all(&outbox.bed);
     outbox.write();
-    outbox.bed.relay(ANY_OUTBOX).run_once();
+    outbox
+        .bed
+        .relay(&format!("{ANY_OUTBOX}  existing_rows: skip\n"))
+        .run_once();
     outbox.assert_all_published();
 }
 

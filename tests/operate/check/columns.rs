@@ -81,7 +81,7 @@ fn an_outbox_table_configured_as_a_plain_table_fails_check_but_the_pipeline_stil
 #[ignore = "make test-all"]
 fn check_fails_for_a_large_object_payload_column_until_the_suggested_sql_is_run() {
     let bed = Bed::new(Db::Postgres);
-    bed.app().run(r#"CREATE TABLE "Event" (aggregate_id TEXT, payload OID); INSERT INTO "Event" VALUES ('1', lo_from_bytea(0, '[99]'))"#);
+    bed.app().run(r#"CREATE TABLE "Event" (aggregate_id TEXT PRIMARY KEY, payload OID, created_at timestamptz DEFAULT now()); INSERT INTO "Event" VALUES ('1', lo_from_bytea(0, '[99]'))"#);
     let relay = bed.relay(&pipeline("").edit("<schema>.o", r#"public."Event""#));
     let output = relay.checked(1, &["`payload` of type `oid`", "each value is only a number"]);
     run_printed_sql(&bed, &output, "FAIL");

@@ -46,7 +46,7 @@ fn a_backfill_loses_no_row_if_the_primary_key_type_is_outside_the_search_path() 
         "UPDATE events SET id = upper(id) WHERE seq % 3 = 0; \
          ALTER TABLE events DROP seq, DROP created_at, ALTER id TYPE more.citext COLLATE \"C\", ADD PRIMARY KEY (id)",
     );
-    kept_rows::relay(&bed, ALL, "").run_once();
+    kept_rows::relay(&bed, "{backfill: {order_by: [id]}}", "").run_once();
     let values = std::collections::BTreeSet::from_iter(bed.values(17_000));
     assert_eq!(values.len(), 17_000);
 }

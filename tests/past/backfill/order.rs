@@ -4,6 +4,8 @@ use super::ALL;
 use crate::support::beds::kept_rows;
 use crate::support::{Bed, DEADLINE, Db, eventually, over_each};
 
+const BY_TIME: &str = "{backfill: {order_by: [created_at]}}";
+
 fn bed_with_key(db: Db, key_type: &str) -> Bed {
     let bed = Bed::new(db);
     bed.kafka.create_topic(&bed.events(), 1, &[]);
@@ -24,9 +26,10 @@ fn a_backfill_keeps_the_insert_order_within_a_transaction_despite_a_kill() {
         };
         app.run(&(first..first + 100).step_by(5).map(insert).collect::<String>());
     }
+    kept_rows::relay(&bed, ALL, "").checked(1, &["accept this order with `order_by: [created_at]`"]);
     let mut relay = bed.relay(&kept_rows::exactly_once(&kept_rows::pipeline(
         &bed,
-        ALL,
+        BY_TIME,
         "delivery: {max_in_flight_events: 15}",
     )));
     relay.arm(Some("send:160"));
@@ -51,7 +54,7 @@ fn check_warns_of_the_backfill_order_after_an_update_or_a_multi_page_insert() {
     for change in ["UPDATE events SET aggregate_id = 'j'".to_owned(), undone, insert(500)] {
         let bed = bed_with_key(Db::Postgres, "uuid");
         bed.app().run(&insert(5));
-        let relay = kept_rows::relay(&bed, ALL, "");
+        let relay = kept_rows::relay(&bed, BY_TIME, "");
         let warns = || relay.checked(0, &[]).contains("may not be the order");
         assert!(!warns());
         // The server publishes a connection's count of updates when the connection ends.
@@ -79,7 +82,8 @@ fn rows_with_block_allocated_ids_are_ordered_by_time_and_ties_are_reported(db: D
             "INSERT INTO events VALUES ({id}, '{aggregate}', '{n}', '2026-01-01 00:00:0{second}')"
         ));
     }
-    let mut relay = kept_rows::relay(&bed, ALL, "");
+    kept_rows::relay(&bed, ALL, "").checked(1, &["`order_by: [created_at]`"]);
+    let mut relay = kept_rows::relay(&bed, BY_TIME, "");
     relay.checked(0, &["warn  backfill", "for at least 2 aggregates"]);
     relay.run_once();
     assert_eq!(relay.count_log("for at least 2 aggregates"), 1);

@@ -61,6 +61,10 @@ fn an_unlogged_row_is_not_deleted_even_with_the_key_of_a_delivered_row(db: Db) {
     let restore =
         "DELETE FROM events WHERE seq = 1; INSERT INTO events (seq, id, payload) VALUES (1, 'a', '1'), (50, 'b', '2')";
     bed.run_outside_the_log("events", restore);
+    relay.expect_error("not captured");
+    relay.start_with(&["--once"]);
+    relay.wait_halted(&["the log lacks"]);
+    relay.run_once_with(&["--accept-gap"]);
     relay.start_ready();
     assert_keeps(&bed, &relay, 2);
 }
@@ -77,6 +81,9 @@ fn the_rows_of_an_attached_partition_are_neither_published_nor_deleted() {
     relay.run_once();
     app.run("CREATE TABLE staged (LIKE events); INSERT INTO staged VALUES (1, 'a', 'moved')");
     app.run("ALTER TABLE events ATTACH PARTITION staged FOR VALUES FROM (0) TO (MAXVALUE)");
+    relay.start_with(&["--once"]);
+    relay.wait_halted(&["the log lacks"]);
+    relay.run_once_with(&["--accept-gap"]);
     relay.start_ready();
     assert_keeps(&bed, &relay, 1);
     assert_eq!(bed.values(1), ["1"]);

@@ -40,7 +40,7 @@ fn an_old_partition_is_dropped_once_all_its_rows_are_delivered() {
     let bed = partitioned("timestamptz", &["MINVALUE", "'2020-01-01'", "'2021-01-01'", "MAXVALUE"]);
     let (mut app, target) = (bed.app(), Target::new(|_, _| Answer::Hold));
     app.run("INSERT INTO events VALUES ('before the first start', '0', '2019-06-01')");
-    let mut relay = kept_rows::relay_to(&bed, &target, "", DROPPING);
+    let mut relay = kept_rows::relay_to(&bed, &target, kept_rows::FROM_NOW, DROPPING);
     relay.checked(
         0,
         &["partitions of `public.events` are dropped by `created_at`; 2 are old now"],

@@ -21,6 +21,8 @@ spec:
   processors: [{type: outbox, layout: LAYOUT, topic: '<topic>', additional_headers: {own-topic: topic}}]
   sinks: [{type: kafka, config: {id: k1, brokers: '<brokers>'}}]
 ";
+/// Leaves out the event for order 42, which each table has from its start.
+const SKIP: &str = "  existing_rows: skip\n";
 const ID: &str = "019bc134-7a10-4c3e-9f6b-5d2a8e000042";
 const CLASS: &str = "com.example.shop.OrderPlaced";
 const MODULE_CLASS: &str = "com.example.shop.order.OrderPlaced";
@@ -191,6 +193,7 @@ fn a_kill_between_the_messages_of_one_row_causes_no_loss_or_duplicates() {
     let bed = Bed::new(Db::Postgres);
     let (pipeline, _) = libraries(Db::Postgres)[1].prepare(&bed);
     let pipeline = pipeline.edit("id: k1,", "id: k1, exactly_once: true,")
+        + SKIP
         + "  checkpoint: {type: kafka, config: {topic: '<name>.positions', replication_factor: 1}}\n\
            \x20 delivery: {max_in_flight_events: 2}\n";
     let mut relay = bed.relay(&pipeline);
@@ -242,7 +245,7 @@ fn one_warning_is_logged_if_all_rows_are_for_other_spring_modulith_listeners() {
     const WARNING: &str = "all rows so far were skipped";
     let bed = Bed::new(Db::Postgres);
     let (pipeline, second_row) = SPRING_MODULITH.prepare(&bed);
-    let mut relay = bed.relay(&pipeline);
+    let mut relay = bed.relay(&(pipeline + SKIP));
     relay.start_ready();
     let mut app = bed.app();
     let mut write = |relay: &Relay, listener: &str| {
@@ -323,7 +326,7 @@ fn a_replay_fails_if_the_outbox_library_has_marked_rows_as_sent(db: Db) {
 #[ignore = "make test-all"]
 fn an_event_of_nservicebus_for_two_subscribers_is_sent_once_and_an_audit_copy_never() {
     let bed = Bed::new(Db::Postgres);
-    let mut relay = bed.relay(&libraries(Db::Postgres)[1].prepare(&bed).0);
+    let mut relay = bed.relay(&(libraries(Db::Postgres)[1].prepare(&bed).0 + SKIP));
     relay.run_once();
     let operation = |id: &str, queue: &str, processed_by: Option<&str>| {
         let headers = json!({

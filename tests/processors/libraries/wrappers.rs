@@ -34,7 +34,7 @@ fn masking_applies_to_the_payload_nested_in_an_eventuate_wrapper() {
 fn a_scheduled_message_is_dead_lettered_masked_and_can_be_replayed() {
     let bed = Bed::new(Db::Postgres);
     let (pipeline, second_row) = libraries(Db::Postgres)[2].prepare(&bed);
-    let mut relay = bed.relay(&(masking(&pipeline, "payload.TotalCents") + DEAD_LETTERS));
+    let mut relay = bed.relay(&(masking(&pipeline, "payload.TotalCents") + DEAD_LETTERS + super::SKIP));
     relay.run_once();
     bed.app().run(&second_row.edit("cap-kafka-key", "cap-delaytime"));
     relay.run_once();
