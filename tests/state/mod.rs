@@ -4,5 +4,6 @@ mod audit;
 mod checkpoint_stores;
 mod checkpoint_topic;
 mod position;
+mod private_files;
 mod released;
 mod table;

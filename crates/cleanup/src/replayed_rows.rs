@@ -4,9 +4,7 @@
 //! running pipeline turns its rows into notes, and `tailpost cleanup` deletes them. The rows that need a mark have a
 //! table of their own.
 
-use std::fs::{self, OpenOptions};
 use std::io;
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -313,8 +311,7 @@ impl ReplayedRowsFile {
             let result = work(&file)?;
             file.execute_batch("COMMIT").map(|()| result)
         };
-        let result = self
-            .create_private_file()
+        let result = tailpost_stores::private_file::prepare_database(&self.path)
             .and_then(|()| transact().map_err(io::Error::other));
         result.map_err(|source| self.to_error(source))
     }
@@ -324,17 +321,6 @@ impl ReplayedRowsFile {
             path: self.path.clone(),
             source,
         }
-    }
-
-    /// The keys in the table `replayed` are not masked.
-    fn create_private_file(&self) -> io::Result<()> {
-        self.path.parent().map_or(Ok(()), fs::create_dir_all)?;
-        OpenOptions::new()
-            .append(true)
-            .create(true)
-            .mode(0o600)
-            .open(&self.path)
-            .map(drop)
     }
 }
 

@@ -4,6 +4,8 @@ use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
+use crate::private_file;
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Survives {
     /// Nothing is synced. After a power loss, the file may be outdated or empty.
@@ -21,7 +23,7 @@ pub(crate) fn write(path: &Path, content: &[u8], survives: Survives) -> io::Resu
 }
 
 pub(crate) fn write_through_draft(draft: &Path, path: &Path, content: &[u8], survives: Survives) -> io::Result<()> {
-    let mut file = File::create(draft)?;
+    let mut file = private_file::open(draft, File::options().write(true).truncate(true))?;
     file.write_all(content)?;
     if survives == Survives::Kill {
         return fs::rename(draft, path);

@@ -13,6 +13,7 @@ pub mod disk;
 pub mod earlier_runs;
 pub mod leftovers;
 pub mod line_end;
+pub mod private_file;
 pub mod sequences;
 pub mod shared;
 pub mod state_files;

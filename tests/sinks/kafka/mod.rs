@@ -1,6 +1,7 @@
 //! The Kafka sink, with brokers and topics that have limits or faults.
 
 mod check;
+mod created_topics;
 mod direct;
 mod faults;
 mod lost_brokers;

@@ -12,9 +12,10 @@ use tailpost_core::report::{Diagnosis, diagnosis};
 
 use super::admin::KafkaAdmin;
 use super::metadata::{contains_topic, first_broker_id, unavailable_error};
-use super::native::creation::{TopicCreationError, TopicCreationMode, WantedTopic, create_topic};
+use super::native::creation::{TopicCreationError, TopicCreationMode, WantedTopic};
 use super::settings::{KafkaSettings, SettingsResource, fetch_settings};
 use super::wait_reason::KafkaLookupError;
+use crate::kafka::durable_topic::create_durable_topic;
 
 /// Settings for a new checkpoint topic. Small segments are compacted sooner, which keeps reading fast. Only the first
 /// setting is required.
@@ -126,7 +127,7 @@ fn create_checkpoint_topic(
             replication_factor: topic.replication_factor,
             settings,
         };
-        create_topic(admin.client.inner(), wanted, creation)
+        create_durable_topic(admin.client.inner(), wanted, creation)
     });
     let error = match created {
         Ok(_) if creation == TopicCreationMode::ValidateOnly => return Ok(()),

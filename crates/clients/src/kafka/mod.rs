@@ -6,6 +6,7 @@ pub mod brokers;
 pub mod checkpoint_topic;
 pub mod connection;
 pub mod consumer;
+pub mod durable_topic;
 pub mod group;
 mod known_brokers;
 pub mod login;

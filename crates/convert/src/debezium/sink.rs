@@ -191,7 +191,7 @@ fn set_topic_creation(conversion: &mut ConversionState, config: &mut YamlMapping
             ),
             _ => conversion.report_not_needed(
                 &given.option,
-                "tailpost uses the broker's default when this value is not set",
+                "tailpost chooses the number of replicas when this value is not set",
             ),
         }
     }

@@ -4,8 +4,9 @@ use std::time::{Duration, Instant};
 
 use rdkafka::client::{Client, ClientContext};
 use rdkafka::error::RDKafkaErrorCode;
+use tailpost_clients::kafka::durable_topic::create_durable_topic;
 use tailpost_clients::kafka::metadata::unavailable_error;
-use tailpost_clients::kafka::native::creation::{TopicCreationError, TopicCreationMode, WantedTopic, create_topic};
+use tailpost_clients::kafka::native::creation::{TopicCreationError, TopicCreationMode, WantedTopic};
 use tailpost_clients::kafka::native::describe::check_partition_leaders_ready;
 use tailpost_config as config;
 use tailpost_core::delivery::{DeliveryError, DeliveryErrorKind, RecordFault};
@@ -42,7 +43,7 @@ pub(crate) fn create_event_topic(
         replication_factor: wanted.replication_factor,
         settings: &settings,
     };
-    match create_topic(client, topic, creation) {
+    match create_durable_topic(client, topic, creation) {
         Err(error) if error.code == RDKafkaErrorCode::TopicAlreadyExists => Ok(None),
         Err(error) if error.is_policy_or_config_error() && size_limit.is_some() => {
             create_event_topic(client, name, wanted, None, keeps_for_ever, creation)

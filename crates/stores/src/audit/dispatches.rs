@@ -1,7 +1,7 @@
 //! Writes dispatch records, one for each delivery, as JSON lines or to an OTLP collector. They are only telemetry: a
 //! failed write is logged and does not hold up the pipeline.
 
-use std::fs::{self, File, OpenOptions};
+use std::fs::{File, OpenOptions};
 use std::io::{self, Read as _, Seek as _, SeekFrom, Write as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use tailpost_core::status::trace::dispatch::DispatchQueue;
 
 use super::entry::AuditEntry;
 use super::files::is_file_at_path;
-use crate::atomic_file::parent_folder;
+use crate::private_file;
 
 /// A destination for dispatch records. It receives audit entries in batches, in their order.
 pub(super) trait DispatchTarget: Send {
@@ -113,8 +113,7 @@ impl DispatchTarget for DispatchLines {
                 let here = match here {
                     Some(file) => file,
                     None => {
-                        fs::create_dir_all(parent_folder(path))?;
-                        ensure_trailing_newline(OpenOptions::new().read(true).append(true).create(true).open(&*path)?)?
+                        ensure_trailing_newline(private_file::open(path, OpenOptions::new().read(true).append(true))?)?
                     }
                 };
                 // Append all lines in a single write, because `tailpost dlq replay` may append to the same file at the
@@ -194,6 +193,8 @@ impl DispatchLog {
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use tailpost_clients::otlp::queue_for_test;
     use tailpost_core::dead_letter::DeadLetterReason;
     use tailpost_core::skip::SkipReason;

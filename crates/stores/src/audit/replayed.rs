@@ -11,7 +11,7 @@ use super::entry::AuditEntry;
 use super::files::path_with_suffix;
 use super::log_file::AuditLogError;
 use super::shared_log::SharedAuditLog;
-use crate::atomic_file::parent_folder;
+use crate::private_file;
 
 /// Ends each whole line of the file. An audit line lacks its closing brace until it gets its place in the chain.
 const LINE_END: &[u8] = b"}\n";
@@ -29,8 +29,7 @@ impl ReplayedAuditLines {
         let (path, mut line) = (self.0.replayed_lines_path(), b"\n".to_vec());
         self.0.write_line(&mut line, entry, sink);
         line.extend(LINE_END);
-        fs::create_dir_all(parent_folder(&path))?;
-        let mut file = OpenOptions::new().append(true).create(true).open(path)?;
+        let mut file = private_file::open(&path, OpenOptions::new().append(true))?;
         file.lock()?;
         file.write_all(&line)
     }

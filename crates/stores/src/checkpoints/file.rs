@@ -107,18 +107,13 @@ impl FileStore {
             path: folder.to_owned(),
             source,
         };
-        fs::create_dir_all(folder).map_err(failed)?;
+        crate::private_file::create_folder(folder).map_err(failed)?;
         let path = StateFileKind::CheckpointLock.path(folder, pipeline);
         let failed = |source| FileStoreError::Lock {
             path: path.clone(),
             source,
         };
-        let lock = File::options()
-            .create(true)
-            .truncate(false)
-            .write(true)
-            .open(&path)
-            .map_err(failed)?;
+        let lock = crate::private_file::open(&path, File::options().write(true)).map_err(failed)?;
         match lock.try_lock() {
             Ok(()) => {}
             Err(TryLockError::WouldBlock) => {

@@ -20,6 +20,8 @@ use tailpost_core::status::DeadLetterCounts;
 use tailpost_core::time::calendar::format_rfc3339_millis;
 
 use super::{PUBLISHED, StoredDeadLetter};
+use crate::atomic_file::parent_folder;
+use crate::private_file;
 
 /// The schema version of the dead-letter file, stored as SQLite's `user_version`.
 const VERSION: i64 = 1;
@@ -119,12 +121,13 @@ impl DeadLetterStore {
     /// # Errors
     /// The file cannot be opened, or it is not a dead-letter file.
     pub fn open(file: &DeadLetterFile, pipeline: &str) -> Result<Self, DeadLetterStoreError> {
-        if let Some(folder) = file.path.parent() {
-            std::fs::create_dir_all(folder).map_err(|source| DeadLetterStoreError::Folder {
-                path: folder.to_owned(),
-                source,
-            })?;
-        }
+        let folder = parent_folder(&file.path);
+        private_file::create_folder(folder).map_err(|source| DeadLetterStoreError::Folder {
+            path: folder.to_owned(),
+            source,
+        })?;
+        // SQLite reports a file that cannot be opened.
+        let _ = private_file::prepare_database(&file.path);
         let flags = OpenFlags::SQLITE_OPEN_READ_WRITE | OpenFlags::SQLITE_OPEN_CREATE | OpenFlags::SQLITE_OPEN_NO_MUTEX;
         let mut store = Self::connect(&file.path, flags)?;
         store.retention = file.retention.map(|retention| (pipeline.to_owned(), retention));

@@ -77,7 +77,6 @@ impl NoteStorage {
         match self {
             Self::Folder(folder) => {
                 let write = move |folder: &Path| {
-                    fs::create_dir_all(folder)?;
                     let path = folder.join(id.to_string());
                     // A full disk must not fill up further with the halves of notes.
                     atomic_file::write(&path, text.as_bytes(), Survives::PowerLoss)

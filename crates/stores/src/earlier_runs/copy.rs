@@ -59,7 +59,6 @@ impl<S> StoreWithLocalCopy<S> {
         let mut document = self.checkpoint_owner.build_document(&position);
         document.is_final = is_final;
         let writing = tokio::task::spawn_blocking(move || {
-            std::fs::create_dir_all(atomic_file::parent_folder(&path))?;
             atomic_file::write(&path, &document.to_pretty_json()?, Survives::PowerLoss)
         });
         let result = writing.await.unwrap_or_else(|panic| Err(std::io::Error::other(panic)));

@@ -49,7 +49,6 @@ impl OneLineStateFile {
         if self.read().as_deref() == Some(line) {
             return Ok(());
         }
-        fs::create_dir_all(atomic_file::parent_folder(&self.path))?;
         let draft = self.path.with_added_extension("tmp");
         atomic_file::write_through_draft(&draft, &self.path, format!("{line}\n").as_bytes(), Survives::Kill)
     }

@@ -8,6 +8,8 @@ use std::path::{Path, PathBuf};
 use rusqlite::{Connection, OptionalExtension, Transaction, params};
 
 use super::numbers::{RefusedAt, SequenceChanges};
+use crate::atomic_file::parent_folder;
+use crate::private_file;
 
 /// The version of the file's format, stored in SQLite's `user_version`.
 const VERSION: i64 = 1;
@@ -76,12 +78,13 @@ pub(super) struct SequenceStore {
 impl SequenceStore {
     /// Opens the file. The file and its directory are created if they are missing.
     pub(super) fn open(path: &Path) -> Result<Self, SequenceStoreError> {
-        if let Some(folder) = path.parent() {
-            std::fs::create_dir_all(folder).map_err(|source| SequenceStoreError::Folder {
-                path: folder.to_owned(),
-                source,
-            })?;
-        }
+        let folder = parent_folder(path);
+        private_file::create_folder(folder).map_err(|source| SequenceStoreError::Folder {
+            path: folder.to_owned(),
+            source,
+        })?;
+        // SQLite reports a file that cannot be opened.
+        let _ = private_file::prepare_database(path);
         let failed = |source| SequenceStoreError::Sqlite {
             path: path.to_owned(),
             source,

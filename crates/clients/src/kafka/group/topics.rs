@@ -9,8 +9,9 @@ use tailpost_core::status::group_view::PipelineNames;
 
 use super::GroupCluster;
 use crate::kafka::admin::KafkaAdmin;
+use crate::kafka::durable_topic::create_durable_topic;
 use crate::kafka::metadata::{contains_topic, first_broker_id};
-use crate::kafka::native::creation::{TopicCreationMode, WantedTopic, create_topic};
+use crate::kafka::native::creation::{TopicCreationMode, WantedTopic};
 
 /// Creates the missing topics of these pipelines, and returns their number. This call blocks.
 ///
@@ -36,7 +37,7 @@ pub(super) fn create_missing_topics(
             replication_factor: -1,
             settings: &[],
         };
-        let error = match create_topic(admin.client.inner(), wanted, creation) {
+        let error = match create_durable_topic(admin.client.inner(), wanted, creation) {
             Ok(()) => continue,
             // Another machine was quicker.
             Err(error)

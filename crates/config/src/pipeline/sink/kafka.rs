@@ -160,7 +160,7 @@ keys! {
     pub struct CreateTopics from CreateTopicsKeys {
         /// The partitions of a new topic.
         partitions: i32 = integer(1..=100_000).required(),
-        // The replication factor of a new topic: at least 1, or -1 for the broker's default.
+        // The replication factor of a new topic: at least 1, or -1 for the default.
         replication_factor: i32 = define_replication_factor_key(),
     }
 }
@@ -294,5 +294,5 @@ pub(in crate::pipeline) fn define_replication_factor_key() -> ConfigKey<i32> {
     });
     factor
         .with_default(-1)
-        .with_description("The replicas of a new topic; `-1` is the broker's default.")
+        .with_description("The replicas of a new topic. `-1` gives three if there are enough brokers, or their default if that is higher.")
 }

@@ -16,6 +16,7 @@ use super::entry::write_json_string;
 use super::files::{is_file_at_path, list_rotated_files, path_with_suffix, read_line, rotated_file_path};
 use crate::atomic_file::{parent_folder, sync_folder};
 use crate::line_end::{complete_lines_len, line_end_before};
+use crate::private_file;
 
 /// Why the audit log cannot be written. The operation is retried after each of these errors.
 #[derive(Debug, thiserror::Error, Failure)]
@@ -246,9 +247,11 @@ impl AuditLog {
         };
         let full = list_rotated_files(&path).map_err(failed)?;
         let number = full.last().map_or(0, |(number, _)| *number) + 1;
-        fs::rename(&path, rotated_file_path(&path, number)).map_err(failed)?;
+        let rotated = rotated_file_path(&path, number);
+        fs::rename(&path, &rotated).map_err(failed)?;
         let last = self.open.take().map(|open| open.head);
         self.open = Some(open_current_file(&path, last)?);
+        private_file::copy_access(&rotated, &path);
         if let Some(keep) = self.settings.keep {
             let surplus = (full.len() + 1).saturating_sub(keep);
             for (_, old) in full.iter().take(surplus) {
@@ -293,10 +296,7 @@ fn lock_audit_log(path: &Path) -> Result<File, AuditLogError> {
         path: path.to_owned(),
         source,
     };
-    fs::create_dir_all(parent_folder(path)).map_err(failed)?;
-    let mut options = OpenOptions::new();
-    let options = options.create(true).truncate(false).write(true);
-    let lock = options.open(path_with_suffix(path, "lock")).map_err(failed)?;
+    let lock = private_file::open(&path_with_suffix(path, "lock"), OpenOptions::new().write(true)).map_err(failed)?;
     match lock.try_lock() {
         Ok(()) => Ok(lock),
         Err(TryLockError::WouldBlock) => Err(AuditLogError::InUse { path: path.to_owned() }),
@@ -312,13 +312,7 @@ fn open_current_file(path: &Path, last: Option<HashChainHead>) -> Result<OpenFil
         source,
     };
     let is_new = !path.exists();
-    let mut options = OpenOptions::new();
-    let mut file = options
-        .read(true)
-        .append(true)
-        .create(true)
-        .open(path)
-        .map_err(failed)?;
+    let mut file = private_file::open(path, OpenOptions::new().read(true).append(true)).map_err(failed)?;
     if is_new {
         sync_folder(parent_folder(path)).map_err(failed)?;
     }
