@@ -120,7 +120,7 @@ fn each_sslmode_encrypts_and_verifies_certificates_as_specified() {
         ("host=<sockets>".to_owned(), false),
         (format!("host=127.0.0.1 sslmode=prefer {other}"), false),
         (
-            "host=127.0.0.1 sslcert=<tls>/other-client.crt sslkey=<tls>/other-client.key".to_owned(),
+            "host=127.0.0.1 sslmode=prefer sslcert=<tls>/other-client.crt sslkey=<tls>/other-client.key".to_owned(),
             false,
         ),
         (
@@ -138,6 +138,19 @@ fn each_sslmode_encrypts_and_verifies_certificates_as_specified() {
     ] {
         door.refuses(&format!("{way} {repl}"), &[because, "127.0.0.", "sslrootcert"]);
     }
+}
+
+#[test]
+fn without_a_mode_a_failed_handshake_is_not_retried_in_clear_text_and_variables_count() {
+    let door = Door::open();
+    let dsn = "host=127.0.0.1 user=repl password=repl-pw";
+    door.refuses(&format!("{dsn} sslrootcert=<tls>/other-ca.crt"), &["UnknownIssuer"]);
+    let with_variables = |dsn: &str| {
+        let relay = door.relay(dsn).env("PGSSLMODE", "verify-full");
+        relay.env("PGSSLROOTCERT", &format!("{}/other-ca.crt", door.tls))
+    };
+    assert!(with_variables(dsn).fails().contains("UnknownIssuer"));
+    with_variables(&format!("{dsn} sslmode=disable")).run_once();
 }
 
 #[test]

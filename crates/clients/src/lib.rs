@@ -16,6 +16,7 @@ pub mod nats;
 pub mod otlp;
 pub mod password;
 pub mod postgres;
+pub mod private_address;
 pub mod redis;
 pub mod schema_registry;
 pub mod scram;

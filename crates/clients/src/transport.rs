@@ -1,7 +1,7 @@
 //! The socket to a server: TCP, a unix socket, or TLS over TCP.
 
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -85,6 +85,11 @@ impl Transport {
             }
             Self::Unix(_, pause) => pause.wait(UNIX_GATHER).await,
         }
+    }
+
+    /// Whether clear text would go to an address that fails the test.
+    pub(crate) fn is_clear_text_beyond(&self, is_near: fn(IpAddr) -> bool) -> bool {
+        matches!(self, Self::Tcp(stream) if stream.peer_addr().is_ok_and(|peer| !is_near(peer.ip())))
     }
 
     pub fn is_tls(&self) -> bool {

@@ -10,6 +10,11 @@ pub trait Environment {
     /// Returns the variable's value, or `None` if the variable is unset or not UTF-8.
     fn variable(&self, name: &str) -> Option<String>;
 
+    /// A variable of libpq, which counts although the pipeline file does not name it.
+    fn libpq_variable(&self, name: &str) -> Option<String> {
+        self.variable(name)
+    }
+
     /// Is told of each file or directory that the pipeline file refers to, before it is read.
     fn track_input_path(&self, _: &Path) {}
 
@@ -47,6 +52,10 @@ pub struct OptionalSecrets<E>(pub E);
 impl<E: Environment> Environment for OptionalSecrets<E> {
     fn variable(&self, name: &str) -> Option<String> {
         self.0.variable(name)
+    }
+
+    fn libpq_variable(&self, name: &str) -> Option<String> {
+        self.0.libpq_variable(name)
     }
 
     fn allows_dummy_value(&self, _key_path: &str) -> bool {

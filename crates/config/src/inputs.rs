@@ -112,6 +112,10 @@ impl Environment for FileTrackingEnvironment<'_> {
         self.variables.variable(name)
     }
 
+    fn libpq_variable(&self, name: &str) -> Option<String> {
+        self.variables.libpq_variable(name)
+    }
+
     fn file_content_override(&self, path: &str) -> Option<String> {
         self.variables.file_content_override(path)
     }

@@ -7,10 +7,11 @@ use bson::oid::ObjectId;
 use bson::{Bson, Document, Timestamp, doc};
 use futures_util::{FutureExt, StreamExt};
 use mongodb::Client;
-use mongodb::options::{ClientOptions, CursorType, Tls};
+use mongodb::options::{ClientOptions, CursorType, ServerAddress, Tls};
 use mongodb::raw_batch_cursor::{RawBatch, RawBatchCursor};
 use secrecy::ExposeSecret;
 use tailpost_clients::password::fetch_mongodb_password;
+use tailpost_clients::private_address::is_private_address;
 use tailpost_config::MongodbDsn;
 use tailpost_core::position::ClusterTime;
 use tailpost_core::report::{Diagnosis, diagnosis};
@@ -180,6 +181,21 @@ fn create_client(options: ClientOptions) -> mongodb::error::Result<Client> {
     Client::with_options(options)
 }
 
+/// MongoDB cannot negotiate TLS, so a DSN that says nothing about it gets clear text.
+async fn refuse_public_hosts(hosts: &[ServerAddress]) -> Result<(), MongodbError> {
+    for server in hosts {
+        if let ServerAddress::Tcp { host, .. } = server
+            && let Ok(mut addresses) = tokio::net::lookup_host((host.as_str(), 0)).await
+            && addresses.any(|address| !is_private_address(address.ip()))
+        {
+            return Err(MongodbError::Dsn(format!(
+                "the address of {server} is public, so it needs `tls=true`. `tls=false` permits clear text"
+            )));
+        }
+    }
+    Ok(())
+}
+
 impl MongodbServer {
     /// Returns after a login.
     pub(crate) async fn connect(dsn: &MongodbDsn) -> Result<Self, MongodbError> {
@@ -199,6 +215,9 @@ impl MongodbServer {
             && tls.ca_file_path.is_none()
         {
             tls.ca_file_path = openssl_probe::probe().cert_file;
+        }
+        if options.tls.is_none() {
+            refuse_public_hosts(&options.hosts).await?;
         }
         let seeds = Vec::from_iter(options.hosts.iter().map(ToString::to_string));
         let server = Self(create_client(options).map_err(failed)?);

@@ -103,6 +103,10 @@ struct AnySecrets;
 const SECRET: &str = "0123456789abcdef0123456789abcdef";
 
 impl Environment for AnySecrets {
+    fn libpq_variable(&self, _name: &str) -> Option<String> {
+        None
+    }
+
     fn variable(&self, name: &str) -> Option<String> {
         let value = match name {
             "KAFKA_BROKERS" => "localhost:9092",

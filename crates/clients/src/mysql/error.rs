@@ -21,6 +21,9 @@ pub enum MysqlClientError {
     #[error("the server at {address} offers no TLS, but ssl-mode={mode} requires TLS")]
     #[remedy("set up TLS on the server, or set ssl-mode=preferred in the DSN")]
     TlsRefused { address: String, mode: &'static str },
+    #[error("the server at {address} offers no TLS, and its address is public")]
+    #[remedy("set up TLS on the server, or permit clear text with ssl-mode=disabled in the DSN")]
+    ClearText { address: String },
     #[error("the TLS connection to the server at {address} failed")]
     #[remedy("check ssl-mode, ssl-ca, ssl-cert and the server's certificate")]
     #[retry(!is_tls_protocol_error(source))]
@@ -70,7 +73,11 @@ impl MysqlClientError {
     pub fn names_address(&self) -> bool {
         matches!(
             self,
-            Self::ConnectTimeout { .. } | Self::Connect { .. } | Self::TlsRefused { .. } | Self::Tls { .. }
+            Self::ConnectTimeout { .. }
+                | Self::Connect { .. }
+                | Self::TlsRefused { .. }
+                | Self::ClearText { .. }
+                | Self::Tls { .. }
         )
     }
 
@@ -86,6 +93,7 @@ impl MysqlClientError {
         match self {
             Self::TlsSetup(_)
             | Self::TlsRefused { .. }
+            | Self::ClearText { .. }
             | Self::AuthenticationMethod { .. }
             | Self::ClearTextUnverified
             | Self::Authentication { .. }

@@ -78,19 +78,24 @@ pub fn session_attrs_to_try(dsn: &PostgresDsn) -> Vec<TargetSessionAttrs> {
     }
 }
 
-/// Connects by the DSN's `sslmode`. `prefer` tries again without TLS if TLS fails, or if pg_hba.conf refuses the connection.
+/// Connects by the DSN's `sslmode`. Unless that requires TLS, it tries again without TLS if pg_hba.conf refuses the connection.
+/// `prefer` also does so if TLS fails.
 pub(crate) async fn connect_with_tls_fallback<T, F: Future<Output = Result<T, PostgresClientError>>>(
     dsn: &PostgresDsn,
     connect: impl Fn(SslMode) -> F,
 ) -> Result<T, PostgresClientError> {
     match connect(dsn.ssl.mode).await {
         Err(first)
-            if dsn.ssl.mode == SslMode::Prefer
-                && (matches!(first, PostgresClientError::Tls { .. }) || first.is_refused_by_hba()) =>
+            if matches!(dsn.ssl.mode, SslMode::Unstated | SslMode::Prefer) && first.is_refused_by_hba()
+                || dsn.ssl.mode == SslMode::Prefer && matches!(first, PostgresClientError::Tls { .. }) =>
         {
             let second = connect(SslMode::Disable).await;
             // If the server also refuses the connection without TLS, report the error of the TLS attempt.
-            second.map_err(|second| if second.is_refused_by_hba() { first } else { second })
+            second.map_err(|second| match second {
+                PostgresClientError::ClearText { .. } => first,
+                second if second.is_refused_by_hba() => first,
+                second => second,
+            })
         }
         result => result,
     }
@@ -124,7 +129,7 @@ pub(crate) async fn open_transport(
     match stream.read_u8().await.map_err(connect)? {
         b'S' => {}
         b'E' => return Err(PostgresClientError::NoProcess),
-        _ if mode == SslMode::Prefer => return Ok(Transport::Tcp(stream)),
+        _ if !mode.requires_tls() => return Ok(Transport::Tcp(stream)),
         _ => {
             return Err(PostgresClientError::TlsRefused {
                 address,

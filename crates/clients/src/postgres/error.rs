@@ -29,6 +29,12 @@ pub enum PostgresClientError {
     #[error("the server at {address} does not support TLS, but sslmode={mode} requires it")]
     #[remedy("set ssl = on for the server, or sslmode=prefer in the DSN")]
     TlsRefused { address: String, mode: &'static str },
+    #[error("the server at {address} does not support TLS, and its address is public")]
+    #[remedy("set ssl = on for the server, or permit clear text with sslmode=disable in the DSN")]
+    ClearText { address: String },
+    #[error("the server asks for the password in clear text, and the connection has no TLS")]
+    #[remedy("set ssl = on for the server, or permit clear text with sslmode=disable in the DSN")]
+    ClearTextPassword,
     #[error("the TLS connection to the server at {address} failed")]
     #[remedy("check sslmode, sslrootcert, sslcert and the server's certificate")]
     #[retry(!is_tls_protocol_error(source))]
@@ -94,6 +100,8 @@ impl PostgresClientError {
         match self {
             Self::TlsSetup(_)
             | Self::TlsRefused { .. }
+            | Self::ClearText { .. }
+            | Self::ClearTextPassword
             | Self::AuthenticationMethod { .. }
             | Self::PasswordMissing
             | Self::Password(_)

@@ -1,6 +1,7 @@
 //! Opens a connection and logs in. Ordinary and replication connections share this code, so they see the same TLS and rights.
 
 use std::io;
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,7 +12,7 @@ use postgres_protocol::authentication::md5_hash;
 use postgres_protocol::message::backend::{AuthenticationSaslBody, Message};
 use postgres_protocol::message::frontend;
 use rustls::ClientConfig;
-use tailpost_config::PostgresDsn;
+use tailpost_config::{PostgresDsn, SslMode};
 use tokio::time::timeout;
 use tokio_postgres::config::ChannelBinding;
 
@@ -23,6 +24,7 @@ use super::error::PostgresClientError;
 use super::pooler;
 use crate::password;
 use crate::password::PasswordError;
+use crate::private_address::is_private_address;
 use crate::scram::{PLAIN_MECHANISM, PLUS_MECHANISM, ScramChannelBinding, ScramError, ScramExchange};
 use crate::tls::{channel_binding_hash, is_tls_protocol_error};
 use crate::transport::Transport;
@@ -73,7 +75,12 @@ pub fn connect<'a>(
         let given = dsn.config.get_connect_timeout().filter(|limit| !limit.is_zero());
         let limit = given.copied().unwrap_or(DEFAULT_CONNECT_TIMEOUT);
         let connecting = connect_with_tls_fallback(dsn, |mode| async move {
-            let mut backend = BackendConnection::new(open_transport(dsn, endpoint, tls, mode).await?);
+            let transport = open_transport(dsn, endpoint, tls, mode).await?;
+            if dsn.ssl.mode == SslMode::Unstated && transport.is_clear_text_beyond(is_private_address) {
+                let address = endpoint.address();
+                return Err(PostgresClientError::ClearText { address });
+            }
+            let mut backend = BackendConnection::new(transport);
             match (log_in(&mut backend, dsn, kind).await, &dsn.auth) {
                 (Ok(()), _) => Ok(backend),
                 // RDS checks tokens with PAM, whose refusal has the same code as one by pg_hba.conf.
@@ -187,6 +194,10 @@ async fn authenticate(
             }
             Message::AuthenticationOk => return Ok(()),
             Message::AuthenticationCleartextPassword if !bound_only => {
+                let is_local = |address: IpAddr| address.to_canonical().is_loopback();
+                if dsn.ssl.mode == SslMode::Unstated && backend.transport.is_clear_text_beyond(is_local) {
+                    return Err(PostgresClientError::ClearTextPassword);
+                }
                 frontend::password_message(password()?, &mut out).map_err(write_failed_error)?;
                 backend.send(&mut out).await?;
             }

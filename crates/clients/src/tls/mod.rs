@@ -196,7 +196,7 @@ fn build_verifier(
     provider: Arc<CryptoProvider>,
 ) -> Result<CertificateVerifier, TlsSetupError> {
     let (chain, pinned) = match (ssl.mode, &ssl.root_cert) {
-        (SslMode::Disable | SslMode::Prefer | SslMode::Require, None) => (None, Vec::new()),
+        (SslMode::Disable | SslMode::Unstated | SslMode::Prefer | SslMode::Require, None) => (None, Vec::new()),
         (_, Some(path)) if path != Path::new("system") => {
             let given = read_certificates(names.root, path)?;
             let mut roots = RootCertStore::empty();

@@ -22,7 +22,7 @@ impl DatabaseDsn {
             Ok(Self::Mysql(Box::new(MysqlDsn::parse(text)?)))
         } else if frameworks::POSTGRES.strip_scheme(text).is_some() || (has_pairs && !is_of_dotnet) {
             Ok(Self::Postgres(Box::new(
-                PostgresDsn::parse(text)?.with_pgpassword_fallback(environment),
+                PostgresDsn::parse_with_variables(text, environment)?.with_pgpassword_fallback(environment),
             )))
         } else {
             let expected =

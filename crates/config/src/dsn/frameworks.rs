@@ -151,25 +151,25 @@ fn word_list_contains(words: &str, word: &str) -> bool {
 mod tests {
     use std::collections::BTreeMap;
 
-    use crate::SslMode::{Disable, Prefer, Require, VerifyFull};
+    use crate::SslMode::{Disable, Require, Unstated, VerifyFull};
     use crate::dsn::DatabaseDsn;
 
     #[test]
     fn the_connection_strings_of_frameworks_give_the_same_server_and_keep_their_tls_mode() {
         for (text, mode) in [
-            ("postgresql://u:p@h/d?schema=public&connection_limit=5", Prefer),
+            ("postgresql://u:p@h/d?schema=public&connection_limit=5", Unstated),
             ("postgresql://u:p@h/d?sslmode=require&sslaccept=strict", VerifyFull),
             ("postgresql://u:p@h/d?ssl=true&sslaccept=accept_invalid_certs", Require),
             ("postgresql://u:p@h/d?sslmode=verify-full&ssl=false", VerifyFull),
             (
                 "jdbc:postgresql://h/d?user=u&password=p&currentSchema=s&ApplicationName=a",
-                Prefer,
+                Unstated,
             ),
             ("jdbc:postgresql://h/d?user=u&ssl=true", VerifyFull),
             ("jdbc:postgresql://h/d?user=u&ssl=true&sslmode=require", Require),
             ("postgresql+asyncpg://u:p@h/d?ssl=require", Require),
-            ("postgis://u:p@h/d?pool=5&encoding=unicode", Prefer),
-            ("host=h user=u dbname=d", Prefer),
+            ("postgis://u:p@h/d?pool=5&encoding=unicode", Unstated),
+            ("host=h user=u dbname=d", Unstated),
             ("mysql://u:p@h/d?sslaccept=strict&pool_timeout=2", VerifyFull),
             (
                 "jdbc:mysql://h/d?user=u&password=p&useSSL=false&serverTimezone=UTC",
@@ -183,8 +183,8 @@ mod tests {
                 "jdbc:mariadb://h/d?user=u&sslMode=VERIFY_IDENTITY&useSSL=true",
                 VerifyFull,
             ),
-            ("mysql+pymysql://u:p@h/d?charset=utf8mb4", Prefer),
-            ("mysql2://u:p@h/d?encoding=utf8mb4&pool=5&reconnect=true", Prefer),
+            ("mysql+pymysql://u:p@h/d?charset=utf8mb4", Unstated),
+            ("mysql2://u:p@h/d?encoding=utf8mb4&pool=5&reconnect=true", Unstated),
         ] {
             let (found, url) = match DatabaseDsn::parse(text, &BTreeMap::new()).expect(text) {
                 DatabaseDsn::Postgres(dsn) => ((dsn.to_string(), dsn.ssl.mode), "postgres://u@h:5432/d"),

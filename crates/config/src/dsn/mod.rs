@@ -59,6 +59,8 @@ pub enum DsnError {
     },
     #[error("option `{option}` is not supported: remove it")]
     Unsupported { option: &'static str },
+    #[error("the environment variable {variable} cannot be used, because it sets an option of the DSN: {cause}")]
+    Variable { variable: &'static str, cause: Box<Self> },
     #[error("option `{option}` belongs to another MySQL client: {remedy}")]
     Foreign { option: &'static str, remedy: &'static str },
     #[error("option `{option}`: expected {expected}{}", format_did_you_mean(*.suggestion))]
@@ -102,6 +104,15 @@ pub enum DsnError {
     },
     #[error("`ssl-mode={mode}` cannot be used over a unix socket, which has no TLS: expected disabled or preferred")]
     SocketTls { mode: &'static str },
+}
+
+impl DsnError {
+    pub(crate) fn is_about_file(&self) -> bool {
+        match self {
+            Self::Variable { cause, .. } => cause.is_about_file(),
+            error => matches!(error, Self::File { .. }),
+        }
+    }
 }
 
 fn format_did_you_mean(word: Option<&str>) -> String {

@@ -17,6 +17,10 @@ const VALUES: [&str; 7] = ["1", "a:1", "a", "123456789012", "nats://a", "http://
 struct ConstantEnvironment(&'static str);
 
 impl Environment for ConstantEnvironment {
+    fn libpq_variable(&self, _name: &str) -> Option<String> {
+        None
+    }
+
     fn variable(&self, _name: &str) -> Option<String> {
         Some(self.0.to_owned())
     }

@@ -111,7 +111,7 @@ pub(super) async fn start_server(
 /// Builds the connection string for the demo's pipeline file.
 pub(super) fn dsn(socket: &Path) -> String {
     let folder = socket.to_string_lossy().replace('\\', "\\\\").replace('\'', "\\'");
-    format!("host='{folder}' port={PORT} user={USER} dbname={DATABASE}")
+    format!("host='{folder}' port={PORT} user={USER} dbname={DATABASE} sslmode=disable")
 }
 
 /// Connects to the demo's server as the superuser `postgres`.

@@ -26,6 +26,7 @@ use super::{MAX_PACKET, MysqlClient, malformed_packet_error, parse_server_error}
 use crate::mysql::error::MysqlClientError;
 use crate::mysql::packet::MysqlServerError;
 use crate::mysql::strip_mariadb_prefix;
+use crate::private_address::is_private_address;
 use crate::tls::is_tls_protocol_error;
 use crate::transport::Transport;
 
@@ -81,11 +82,15 @@ impl MysqlClient {
                 };
                 self = self.upgrade_to_tls(name, tls, capabilities, failed).await?;
             }
-            (Some(_), false) if dsn.ssl.mode != SslMode::Prefer => {
+            (Some(_), false) if dsn.ssl.mode.requires_tls() => {
                 return Err(MysqlClientError::TlsRefused {
                     address: host.to_string(),
                     mode: dsn.ssl.mode.as_mysql_str(),
                 });
+            }
+            _ if dsn.ssl.mode == SslMode::Unstated && self.transport.is_clear_text_beyond(is_private_address) => {
+                let address = host.to_string();
+                return Err(MysqlClientError::ClearText { address });
             }
             _ => {}
         }

@@ -300,7 +300,7 @@ impl MysqlDsnBuilder {
         let mode = match self.mode {
             Some(mode) => mode,
             None if given("ssl-ca") => SslMode::VerifyCa,
-            None => SslMode::Prefer,
+            None => SslMode::Unstated,
         };
         // An invalid `ssl-mode` is already an error, so do not report conflicts with it.
         if self.mode.is_some() || !given("ssl-mode") {

@@ -57,7 +57,7 @@ fn each_url_component_is_parsed_or_gets_its_default() {
     assert_eq!((dsn.user.as_str(), password(&dsn)), ("root", None));
     assert_eq!(dsn.hosts, [tcp("::1", 3306)]);
     assert_eq!((dsn.database, dsn.connect_timeout), (None, None));
-    assert_eq!(dsn.ssl.mode, SslMode::Prefer);
+    assert_eq!(dsn.ssl.mode, SslMode::Unstated);
     assert!(dsn.ssl.root_cert.is_none() && dsn.ssl.client_cert.is_none() && dsn.ssl.client_key.is_none());
 }
 

@@ -1,5 +1,8 @@
 //! Data source names of PostgreSQL: a URL or key=value pairs, as libpq reads them.
 
+mod variables;
+
+use std::collections::BTreeMap;
 use std::fmt;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -88,17 +91,25 @@ const UNSUPPORTED: [&str; 18] = [
 impl PostgresDsn {
     /// Parses a DSN, and checks that the files it names can be opened.
     ///
-    /// `sslmode` defaults to `prefer`, and `allow` is refused. As in libpq, `require` with an `sslrootcert` verifies
+    /// `sslmode=allow` is refused. As in libpq, `require` with an `sslrootcert` verifies
     /// the certificate authority. `sslrootcert=system` means `verify-full` with the system's root certificates.
     ///
     /// # Errors
     /// Returns all mistakes in the DSN, not only the first.
     pub fn parse(text: &str) -> Result<Self, Vec<DsnError>> {
-        Self::parse_normalized(&rewrites::normalize_jdbc_url(text))
+        Self::parse_with_variables(text, &BTreeMap::new())
+    }
+
+    /// Like [`Self::parse`], but libpq's TLS variables give the options that the DSN lacks.
+    pub(crate) fn parse_with_variables(
+        text: &str,
+        environment: &(impl Environment + ?Sized),
+    ) -> Result<Self, Vec<DsnError>> {
+        Self::parse_normalized(&rewrites::normalize_jdbc_url(text), environment)
             .map_err(|errors| rewrites::error_if_dotnet_syntax(text).map_or(errors, |error| vec![error]))
     }
 
-    fn parse_normalized(text: &str) -> Result<Self, Vec<DsnError>> {
+    fn parse_normalized(text: &str, environment: &(impl Environment + ?Sized)) -> Result<Self, Vec<DsnError>> {
         let mut settings = parse_dsn_settings(text).map_err(|err| vec![err])?;
         let mut builder = PostgresDsnBuilder {
             showable: DsnRedactionCutoff::from_settings(&settings),
@@ -111,6 +122,7 @@ impl PostgresDsn {
         for setting in frameworks::POSTGRES.to_native_settings(settings) {
             builder.apply_setting(setting);
         }
+        builder.apply_variables(environment);
         builder.build()
     }
 
@@ -454,14 +466,14 @@ impl PostgresDsnBuilder {
             }
             Some(SslMode::Require) if self.root_cert.is_some() => SslMode::VerifyCa,
             Some(mode) => mode,
-            None => SslMode::Prefer,
+            None => SslMode::Unstated,
         };
         if !self.errors.is_empty() {
             return Err(self.errors);
         }
         self.config.ssl_mode(match mode {
             SslMode::Disable => tokio_postgres::config::SslMode::Disable,
-            SslMode::Prefer => tokio_postgres::config::SslMode::Prefer,
+            SslMode::Unstated | SslMode::Prefer => tokio_postgres::config::SslMode::Prefer,
             SslMode::Require | SslMode::VerifyCa | SslMode::VerifyFull => tokio_postgres::config::SslMode::Require,
         });
         let ssl = TlsSettings {

@@ -91,7 +91,7 @@ fn a_host_with_a_leading_slash_is_parsed_as_a_unix_socket() {
 fn sslmode_and_certificate_files_are_parsed_and_validated() {
     let file = tempfile::NamedTempFile::new().unwrap();
     let path = file.path().to_str().unwrap();
-    assert_eq!(parse("host=h").ssl.mode, SslMode::Prefer);
+    assert_eq!(parse("host=h").ssl.mode, SslMode::Unstated);
     for (mode, expected) in [
         ("disable", SslMode::Disable),
         ("prefer", SslMode::Prefer),

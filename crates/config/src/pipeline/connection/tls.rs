@@ -33,6 +33,9 @@ impl TlsSettings {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SslMode {
     Disable,
+    /// The DSN states no mode. It is like `Prefer`, but clear text goes only to private addresses, and never after a failed
+    /// handshake.
+    Unstated,
     Prefer,
     Require,
     VerifyCa,
@@ -40,11 +43,15 @@ pub enum SslMode {
 }
 
 impl SslMode {
+    pub fn requires_tls(self) -> bool {
+        matches!(self, Self::Require | Self::VerifyCa | Self::VerifyFull)
+    }
+
     /// Returns the TLS mode's name as written in a PostgreSQL DSN.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Disable => "disable",
-            Self::Prefer => "prefer",
+            Self::Unstated | Self::Prefer => "prefer",
             Self::Require => "require",
             Self::VerifyCa => "verify-ca",
             Self::VerifyFull => "verify-full",
@@ -55,7 +62,7 @@ impl SslMode {
     pub fn as_mysql_str(self) -> &'static str {
         match self {
             Self::Disable => "disabled",
-            Self::Prefer => "preferred",
+            Self::Unstated | Self::Prefer => "preferred",
             Self::Require => "required",
             Self::VerifyCa => "verify-ca",
             Self::VerifyFull => "verify-identity",

@@ -84,22 +84,22 @@ fn define_source_id_key() -> ConfigKey<String> {
 fn define_dsn_key<D: 'static>(
     expected: &'static str,
     scheme: &str,
-    parse: fn(&str) -> Result<D, Vec<DsnError>>,
+    parse: fn(&str, &dyn crate::Environment) -> Result<D, Vec<DsnError>>,
 ) -> ConfigKey<D> {
     let dummy_value = DummyValuePattern(format!("{scheme}://user@unset#.invalid/unset"));
     let dsn = secret(expected)
         .with_dummy_value(&dummy_value.0)
         .and_then(move |reader, field, text| {
             let text = reader.facts.dsn_credentials.complete(&field.path, text);
-            let parsed = parse(&text).or_else(|errors| {
-                let lacks_only_files = errors.iter().all(|error| matches!(error, DsnError::File { .. }));
+            let parsed = parse(&text, reader.environment).or_else(|errors| {
+                let lacks_only_files = errors.iter().all(DsnError::is_about_file);
                 if !lacks_only_files || !reader.environment.allows_dummy_value(&field.path) {
                     return Err(errors);
                 }
                 errors
                     .iter()
                     .for_each(|error| reader.add_warning(field, format!("not checked: {error}")));
-                parse(&dummy_value.dummy_text_for(&text))
+                parse(&dummy_value.dummy_text_for(&text), &std::collections::BTreeMap::new())
             });
             parsed.map_err(|errors| {
                 let mut reported = None;

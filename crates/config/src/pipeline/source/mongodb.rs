@@ -22,7 +22,7 @@ keys! {
     pub struct MongodbSourceConfig from MongodbKeys {
         id: String = super::define_source_id_key(),
         dsn: MongodbDsn =
-            mongodb_dsn_and_auth_section(super::define_dsn_key(MongodbDsn::EXPECTED, "mongodb", MongodbDsn::parse)),
+            mongodb_dsn_and_auth_section(super::define_dsn_key(MongodbDsn::EXPECTED, "mongodb", |text, _| MongodbDsn::parse(text))),
         // Each pattern names its databases.
         outbox: Vec<NamePattern> = outbox_collections_parser().or_empty_mapping(),
         start: MongodbStart = super::start_position_section(start_position_parser),

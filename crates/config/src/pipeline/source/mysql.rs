@@ -120,7 +120,9 @@ keys! {
 }
 
 pub(in crate::pipeline) fn dsn_section() -> Section<MysqlDsn> {
-    crate::pipeline::connection::login::mysql_dsn_and_auth_section(super::define_dsn_key(DSN, "mysql", MysqlDsn::parse))
+    crate::pipeline::connection::login::mysql_dsn_and_auth_section(super::define_dsn_key(DSN, "mysql", |text, _| {
+        MysqlDsn::parse(text)
+    }))
 }
 
 const DSN: &str = "a URL (`mysql://user:password@host:3306/database`)";

@@ -141,7 +141,7 @@ pub(in crate::pipeline) fn dsn_section() -> Section<PostgresDsn> {
     crate::pipeline::connection::login::postgres_dsn_and_auth_section(super::define_dsn_key(
         DSN,
         "postgres",
-        PostgresDsn::parse,
+        |text, environment| PostgresDsn::parse_with_variables(text, environment),
     ))
 }
 

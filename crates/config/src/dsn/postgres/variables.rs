@@ -1,0 +1,112 @@
+//! Reads libpq's environment variables for TLS. The DSN's own options win.
+
+use std::path::Path;
+
+use super::PostgresDsnBuilder;
+use crate::Environment;
+use crate::dsn::DsnError;
+use crate::pipeline::SslMode;
+
+/// The variables that can make a connection stricter, with their options. The mode comes first, because it decides about
+/// the others.
+const VARIABLES: [(&str, &str); 13] = [
+    ("PGSSLMODE", "sslmode"),
+    ("PGREQUIRESSL", "sslmode"),
+    ("PGSSLROOTCERT", "sslrootcert"),
+    ("PGSSLCERT", "sslcert"),
+    ("PGSSLKEY", "sslkey"),
+    ("PGCHANNELBINDING", "channel_binding"),
+    ("PGGSSENCMODE", "gssencmode"),
+    ("PGSSLCRL", "sslcrl"),
+    ("PGSSLCRLDIR", "sslcrldir"),
+    ("PGSSLCERTMODE", "sslcertmode"),
+    ("PGSSLMINPROTOCOLVERSION", "ssl_min_protocol_version"),
+    ("PGREQUIREAUTH", "require_auth"),
+    ("PGREQUIREPEER", "requirepeer"),
+];
+
+impl PostgresDsnBuilder {
+    pub(super) fn apply_variables(&mut self, environment: &(impl Environment + ?Sized)) {
+        for (variable, option) in VARIABLES {
+            let value = environment.libpq_variable(variable).unwrap_or_default();
+            let value = match (variable, &*value) {
+                ("PGREQUIRESSL", "1") => "require",
+                (_, "")
+                | ("PGREQUIRESSL", _)
+                | ("PGSSLCERTMODE", "allow")
+                | ("PGSSLMINPROTOCOLVERSION", "TLSv1" | "TLSv1.1" | "TLSv1.2") => continue,
+                (_, value) => value,
+            };
+            if self.takes_variable(option, value) {
+                self.given.push(option);
+                if let Err(error) = self.set_encryption_option(option, value) {
+                    let cause = Box::new(error);
+                    self.errors.push(DsnError::Variable { variable, cause });
+                }
+            }
+        }
+    }
+
+    fn takes_variable(&self, option: &str, value: &str) -> bool {
+        let is_verified = matches!(self.mode, Some(SslMode::VerifyCa | SslMode::VerifyFull));
+        match option {
+            _ if self.given.contains(&option) => false,
+            "sslmode" => self.mode.is_none(),
+            _ if option.starts_with("ssl") && self.mode == Some(SslMode::Disable) => false,
+            // libpq ignores a missing file, unless it must verify the server with it.
+            "sslrootcert" if is_verified || value == "system" => true,
+            "sslrootcert" | "sslcert" | "sslkey" => Path::new(value).exists(),
+            _ => true,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use crate::{PostgresDsn, SslMode};
+
+    fn mode(options: &str, variables: &str) -> Result<SslMode, String> {
+        let pairs = variables.split(' ').filter_map(|pair| pair.split_once('='));
+        let variables = BTreeMap::from_iter(pairs.map(|(name, value)| (name.to_owned(), value.to_owned())));
+        let dsn = PostgresDsn::parse_with_variables(&format!("host=h {options}"), &variables);
+        dsn.map(|dsn| dsn.ssl.mode).map_err(|errors| errors[0].to_string())
+    }
+
+    #[test]
+    fn variables_give_the_options_that_the_dsn_lacks() {
+        for (options, variables, expected) in [
+            ("", "PGSSLMODE=", SslMode::Unstated),
+            ("", "PGSSLMODE=require", SslMode::Require),
+            ("", "PGREQUIRESSL=1", SslMode::Require),
+            ("", "PGREQUIRESSL=1 PGSSLMODE=disable", SslMode::Disable),
+            ("", "PGSSLROOTCERT=system", SslMode::VerifyFull),
+            ("sslmode=require", "PGSSLROOTCERT=Cargo.toml", SslMode::VerifyCa),
+            ("sslmode=require", "PGSSLROOTCERT=/missing.crt", SslMode::Require),
+            ("ssl=true", "PGSSLMODE=disable", SslMode::Require),
+            ("sslmode=disable", "PGSSLMODE=require PGSSLCRL=a.crl", SslMode::Disable),
+            (
+                "",
+                "PGSSLMINPROTOCOLVERSION=TLSv1.2 PGSSLCOMPRESSION=0",
+                SslMode::Unstated,
+            ),
+        ] {
+            assert_eq!(mode(options, variables), Ok(expected), "{options} {variables}");
+        }
+    }
+
+    #[test]
+    fn a_variable_that_cannot_be_honoured_is_refused_by_name() {
+        for variable in [
+            "PGSSLMODE=requir",
+            "PGSSLROOTCERT=/missing.crt",
+            "PGSSLCRL=a.crl",
+            "PGGSSENCMODE=require",
+            "PGSSLMINPROTOCOLVERSION=TLSv1.3",
+        ] {
+            let error = mode("", &format!("PGSSLMODE=verify-full {variable}")).unwrap_err();
+            assert!(error.contains(variable.split('=').next().unwrap()), "{error}");
+        }
+    }
+}
