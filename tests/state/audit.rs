@@ -345,7 +345,8 @@ fn events_resent_after_a_checkpoint_rewind_are_marked_as_duplicates(db: Db) {
     relay.start();
     relay.wait_published(5);
     drain(&mut relay);
-    assert_eq!(assert_repeats_are_told(&relay, &deliveries(&bed)), 4);
+    let flagged = assert_repeats_are_told(&relay, &deliveries(&bed));
+    assert_eq!(flagged, 4, "{:#?}", event_lines(&relay));
     verified(&relay);
 }
 

@@ -83,6 +83,9 @@ impl BinlogAssembler {
             return Err(self.unexpected_event_error(&found, "the end of the previous transaction first"));
         }
         // The server silently skips already processed transactions, so the read position may have jumped ahead.
+        if !beginning.done && !self.is_rereading_processed_binlog() {
+            self.position.place.clone_from(&beginning.start);
+        }
         if self.history.apply_initial_definitions_if_reached(&beginning.start) {
             self.store_table_columns_in_position();
         }

@@ -189,6 +189,26 @@ proptest! {
     }
 
     #[test]
+    fn no_event_after_a_restart_counts_as_reached_before_it(
+        mut items in prop::collection::vec(item(), 1..8),
+        cut in 0..40_usize,
+    ) {
+        // The events of an XA transaction have the position of its PREPARE, which later events may have passed.
+        items.retain(|item| !matches!(item, Item::Prepared { .. }));
+        for (naming, held) in remedies() {
+            let log = Log::new(naming, &readable(&items, held));
+            let first = read(&log, &log.beginning(), held, cut, 1);
+            let from = first.last().map_or_else(|| log.beginning(), |batch| saved(&batch.end));
+            let rest = read(&log, &from, held, usize::MAX, 2);
+            for event in rest.iter().flat_map(|batch| &batch.events) {
+                let mut earlier = first.iter().filter(|batch| !batch.events.is_empty());
+                let reached = earlier.find(|batch| batch.end.is_at_or_past_event(&event.position));
+                prop_assert!(reached.is_none(), "{:?}, {} held: {}", naming, held, event.position);
+            }
+        }
+    }
+
+    #[test]
     fn event_ids_are_stable_and_distinct_from_any_start_position(
         items in prop::collection::vec(item(), 1..8),
         cut in 0..40_usize,
