@@ -6,6 +6,7 @@ use super::{
 };
 use crate::support::beds::kept_rows;
 use crate::support::db::over_each;
+use crate::support::relay::Relay;
 use crate::support::{Bed, DEADLINE, Db, eventually, heavy};
 
 const ONE_ROW: &str = "the log lacks 1 row that";
@@ -61,6 +62,29 @@ fn run_once_fails_for_a_row_without_logging_until_the_gap_is_accepted() {
 }
 
 #[test]
+fn the_alert_numbers_a_flag_that_the_pipeline_was_started_with() {
+    let bed = with_table(Bed::new(Db::Mariadb), Shape::Counter);
+    let mut relay = comparing_often(relay_after_two_events(&bed, ""));
+    relay.start_with(&["--accept-gap"]);
+    relay.wait_ready();
+    write(&bed, 3..=3);
+    eventually(DEADLINE, "the row in the checkpoint", || highest_row(&relay) == Some(3));
+    bed.run_outside_the_log("events", &inserts("events", 4..=4));
+    relay.wait_not_captured(&[ONE_ROW, "with --refill to", "--accept-gap=2 to"]);
+    relay.stop();
+    relay.checked(1, &[ONE_ROW, "--accept-gap=2"]);
+    run_once_with(&mut relay, "--accept-gap=2");
+    relay.run_once();
+}
+
+/// The highest counter that the checkpoint knows.
+fn highest_row(relay: &Relay) -> Option<i64> {
+    let position = relay.position()?;
+    let outbox = position.compared_outboxes()?.tables.values().next()?;
+    outbox.known.as_ref()?.highest
+}
+
+#[test]
 fn a_hole_in_the_counter_is_still_compared_after_a_kill() {
     let bed = with_table(Bed::new(Db::Mysql), Shape::Counter);
     let mut relay = relay_after_two_events(&bed, "");
@@ -81,17 +105,7 @@ fn a_counter_that_begins_anew_is_compared_again() {
     let mut relay = comparing_often(relay_after_two_events(&bed, ""));
     kept_rows::insert(&mut bed.app(), 100..200);
     relay.start_ready();
-    let highest = || {
-        let compared = relay
-            .position()?
-            .compared_outboxes()?
-            .tables
-            .values()
-            .next()?
-            .known
-            .clone();
-        compared?.highest
-    };
+    let highest = || highest_row(&relay);
     eventually(DEADLINE, "the rows in the checkpoint", || highest() == Some(102));
     bed.app().run("TRUNCATE events");
     write(&bed, 3..=3);

@@ -374,7 +374,7 @@ impl BinlogAssembler {
     }
 }
 
-/// What a DDL statement with this text means for the comparison of the outboxes.
+/// The moments that this DDL statement causes for the comparison of the outboxes.
 fn moments_of(
     ddl: &Ddl,
     text: &[u8],

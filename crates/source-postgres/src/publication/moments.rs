@@ -24,7 +24,7 @@ pub(crate) struct SeenCatalog {
 }
 
 impl SeenCatalog {
-    /// What an earlier run with the slot `earlier`, and with this checkpoint, shows to a reader of the slot `own`.
+    /// Compares the slot `own` with an earlier run, which had the slot `earlier` and saved this checkpoint.
     pub(crate) fn of_earlier_run(
         earlier: Option<&SlotIdentity>,
         checkpoint: Option<&Position>,
@@ -50,8 +50,11 @@ impl SeenCatalog {
 impl PublicationCoverage<'_> {
     /// The outboxes that a pattern matches by their own names, also the unlogged ones.
     fn named_outboxes(&self) -> impl Iterator<Item = &TableFacts> {
-        let is_part = |table: &TableFacts| table.ancestors.iter().any(|name| self.is_outbox(name));
-        (self.catalog.tables.iter()).filter(move |table| self.is_outbox(&table.name) && !is_part(table))
+        (self.catalog.tables.iter()).filter(move |table| self.is_outbox(&table.name) && !self.is_child_of_outbox(table))
+    }
+
+    fn is_child_of_outbox(&self, table: &TableFacts) -> bool {
+        table.ancestors.iter().any(|name| self.is_outbox(name))
     }
 
     /// The selected tables of which new rows do not reach the log, or only with a copy that is still due.
@@ -61,7 +64,7 @@ impl PublicationCoverage<'_> {
         outside
     }
 
-    /// Of the tables that the publication lacks, only those that pass the test count.
+    /// A table that the publication lacks is listed only if `counts` accepts it.
     fn names_outside_log(&self, counts: impl Fn(&&TableFacts) -> bool) -> BTreeSet<String> {
         let has_inserts = self.publication.as_ref().is_some_and(|found| found.inserts);
         let outside = (self.catalog.tables.iter()).filter(|table| !has_inserts || table.unlogged.is_some());
@@ -94,9 +97,7 @@ impl PublicationCoverage<'_> {
     pub(crate) fn moments_since(&self, before: &SeenCatalog, selected: Option<&Scope>) -> Vec<Moment> {
         let (outside, publication) = (self.tables_outside_log(), &self.config.publication);
         // tailpost adds a new child table with its rows.
-        let is_adopted = |table: &TableFacts| {
-            self.may_alter_publication() && table.ancestors.iter().any(|name| self.is_outbox(name))
-        };
+        let is_adopted = |table: &TableFacts| self.may_alter_publication() && self.is_child_of_outbox(table);
         let lacking = self.names_outside_log(|table| !is_adopted(table));
         let mut moments = Vec::new();
         let selected_ids = self.outbox_table_oids();

@@ -68,7 +68,7 @@ pub(crate) struct StreamStart {
     may_alter_publication: bool,
 }
 
-/// What a start knows about the rows that the tables already have.
+/// The start's facts about the rows that the tables already have.
 struct RowsAtStart {
     decision: Option<ExistingRowsDecision>,
     /// Whether the start must still decide about the waiting rows.

@@ -3,10 +3,11 @@
 use std::sync::Arc;
 
 use tailpost_core::position::{
-    Comeback, ComparedOutbox, ComparedOutboxes, LogCoordinates, MissedRows, OldRows, Position,
+    Comeback, ComparedOutbox, ComparedOutboxes, LogCoordinates, MissedRows, OldRows, Position, RecoveryFlag,
+    RecoveryFlagUsage,
 };
+use tailpost_core::report::Diagnosis;
 use tailpost_core::report::plural::count_of;
-use tailpost_core::report::{Diagnosis, diagnosis};
 use tailpost_source::TableError;
 
 use super::queries::MAX_SUSPECTS;
@@ -30,23 +31,36 @@ pub(super) fn open_gap(compared: &ComparedOutboxes, includes_alerts: bool) -> Op
     Some(TableError::Missed { description })
 }
 
-/// `None` if no row is missed.
-pub(super) fn describe_alert(compared: &ComparedOutboxes) -> Option<Diagnosis> {
-    let description = describe_missed_rows(compared)?;
-    Some(
-        diagnosis!("{description}")
-            .with_remedy("restart once with --refill to send the missing events, or with --accept-gap to give them up"),
-    )
+/// The flags that the pipeline has used up to `position`.
+pub(super) fn flags_at(position: &Position) -> RecoveryFlagUsage {
+    position
+        .reader_identity()
+        .map(|run| run.history.flags)
+        .unwrap_or_default()
+}
+
+/// `None` if no row is missed. The flag of the last start works again only with the next number.
+pub(super) fn describe_alert(compared: &ComparedOutboxes, used: RecoveryFlagUsage) -> Option<Diagnosis> {
+    let [refill, accept] = [RecoveryFlag::Refill, RecoveryFlag::AcceptGap].map(|flag| {
+        let number = (used.last == Some(flag)).then(|| format!("={}", used.count.saturating_add(1)));
+        format!("{flag}{}", number.unwrap_or_default())
+    });
+    let remedy = format!("restart once with {refill} to send the missing events, or with {accept} to give them up");
+    Some(Diagnosis::from(describe_missed_rows(compared)?).with_remedy(remedy))
+}
+
+/// Keeps the first of these texts about tables, and counts the others in a last text.
+pub(super) fn shorten(mut texts: Vec<String>, before_count: &str) -> Vec<String> {
+    let more = texts.split_off(texts.len().min(MAX_NAMED)).len();
+    texts.extend((more > 0).then(|| format!("{before_count} {}", count_of(more, "more tables"))));
+    texts
 }
 
 fn describe_missed_rows(compared: &ComparedOutboxes) -> Option<String> {
-    let mut lines = Vec::from_iter(
-        compared
-            .missed_rows()
-            .map(|(name, _, missed)| describe_outbox(name, missed)),
-    );
-    let more = lines.split_off(lines.len().min(MAX_NAMED)).len();
-    lines.extend((more > 0).then(|| format!("the same holds for {}", count_of(more, "more tables"))));
+    let lines = compared
+        .missed_rows()
+        .map(|(name, _, missed)| describe_outbox(name, missed));
+    let lines = shorten(lines.collect(), "the same holds for");
     (!lines.is_empty()).then(|| lines.join("; "))
 }
 

@@ -38,7 +38,7 @@ use queries::{Answer, Question};
 use tailpost_config::OutboxFields;
 use tailpost_core::batch::LogBatch;
 use tailpost_core::failpoint;
-use tailpost_core::position::{ComparedOutboxes, LogCoordinates, OldRows, Position};
+use tailpost_core::position::{ComparedOutboxes, LogCoordinates, OldRows, Position, RecoveryFlagUsage};
 use tailpost_core::row::{NameCase, Table};
 use tailpost_core::skip::SkipCounts;
 use tailpost_core::status::SourceEvidence;
@@ -122,6 +122,7 @@ struct Comparison {
     /// The state in the last batch that was handed over.
     handed_over: Option<Arc<ComparedOutboxes>>,
     is_alert_outdated: bool,
+    used_flags: RecoveryFlagUsage,
     /// The number of periodic comparisons that are still to begin; `None` unless the stream has reached its end.
     sweeps_left: Option<u8>,
     /// The error with which the stream ends, once a last batch has carried the state to the checkpoint.
@@ -205,6 +206,7 @@ impl RowComparison {
             backlog_seen: None,
             handed_over: None,
             is_alert_outdated: true,
+            used_flags: gap::flags_at(&start),
             sweeps_left: None,
             ending: None,
             schedule: rounds::Schedule::new(interval, FIRST_SWEEP_DELAY.min(interval)),
@@ -312,7 +314,7 @@ impl Comparison {
         let stored = Arc::clone(self.outboxes.store());
         if std::mem::take(&mut self.is_alert_outdated) && !self.is_halting {
             self.report
-                .report_missed_rows(&log.source_status, gap::describe_alert(&stored));
+                .report_missed_rows(&log.source_status, gap::describe_alert(&stored, self.used_flags));
         }
         // An idle log causes no batch that could carry a new state to the checkpoint.
         let is_unsaved = self

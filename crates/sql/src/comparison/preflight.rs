@@ -5,17 +5,16 @@ use std::collections::BTreeSet;
 use tailpost_config::Pipeline;
 use tailpost_core::position::Position;
 use tailpost_core::report::finding::Finding;
-use tailpost_core::report::plural::{agree, count_of};
+use tailpost_core::report::plural::agree;
 use tailpost_core::report::{ACCOUNT, Diagnosis, diagnosis};
 use tailpost_source::SourceError;
 use tailpost_source::progress::table_progress::with_progress;
 
-use super::gap::describe_alert;
+use super::gap::{describe_alert, flags_at, shorten};
 use super::queries::{MAX_UNINDEXED_ROWS, describe_listing, is_too_large};
 use crate::SqlDatabase;
 
 const SUBJECT: &str = "comparison";
-const MAX_NAMED: usize = 5;
 
 /// Other findings say why the server cannot be asked, so a failure adds none.
 pub async fn check_comparison(
@@ -29,7 +28,7 @@ pub async fn check_comparison(
     }
     // A halt has its own finding.
     let compared = saved.filter(|saved| super::find_open_gap(saved, false).is_none());
-    let alert = compared.and_then(|saved| describe_alert(saved.compared_outboxes()?));
+    let alert = compared.and_then(|saved| describe_alert(saved.compared_outboxes()?, flags_at(saved)));
     findings.extend(alert.map(|text| Finding::bad(SUBJECT, text)));
     findings
 }
@@ -69,11 +68,9 @@ async fn describe_outboxes(database: &dyn SqlDatabase, pipeline: &Pipeline) -> R
     }
     let blackhole = connection.find_table_without_storage().await?;
     connection.close().await;
-    let lines = groups.into_iter().map(|(outcome, mut names)| {
+    let lines = groups.into_iter().map(|(outcome, names)| {
         let are = agree(names.len(), "is", "are");
-        let more = names.split_off(names.len().min(MAX_NAMED)).len();
-        names.extend((more > 0).then(|| format!("and {}", count_of(more, "more tables"))));
-        let names = names.join(", ");
+        let names = shorten(names, "and").join(", ");
         match outcome {
             Ok(column) => Finding::good(SUBJECT, format!("{names} {are} compared by {column}")),
             Err(reason) => Finding::warning(SUBJECT, diagnosis!("{names} {are} not compared with the log: {reason}")),

@@ -137,12 +137,13 @@ impl TableStage {
     pub(super) fn bring_up(&mut self) {
         let mut flag: Option<String> = None;
         eventually(3 * DEADLINE, "a start without a halt", || {
-            let has_alert = self.relay.count_log(MISSED_ROWS) > 0;
-            if self.relay.runs() && !has_alert {
+            let log = self.relay.log();
+            let alert = log.lines().rfind(|line| line.contains(MISSED_ROWS));
+            if self.relay.runs() && alert.is_none() {
                 return true;
             }
             // The cleanup waits until somebody answers the alert.
-            flag = flag.take().or(has_alert.then(|| "--accept-gap".to_owned()));
+            flag = flag.take().or(alert.map(remedies::first_flag));
             self.relay.end_anyhow(false);
             self.relay.start_with(&Vec::from_iter(flag.as_deref()));
             let halt = self.relay.wait_ready_or_halted_or(MISSED_ROWS);
