@@ -41,10 +41,14 @@ async fn describe_outboxes(database: &dyn SqlDatabase, pipeline: &Pipeline) -> R
         Some((_, names)) => names.push(format!("`{name}`")),
         None => groups.push((outcome, vec![format!("`{name}`")])),
     };
+    let mut with_assigned_numbers = Vec::new();
     let tables = connection.describe_selected_tables().await?;
     let hidden = connection.list_tables_hidden_from_user(&tables).await?;
     let listed = describe_listing(tables, &BTreeSet::new(), pipeline.source.outbox_fields());
     for (name, outbox) in with_progress("checking the comparison", Vec::from_iter(listed)) {
+        if outbox.comparable.as_ref().is_ok_and(|table| table.column.is_assigned) {
+            with_assigned_numbers.push(format!("`{name}`"));
+        }
         let outcome = match outbox.comparable {
             Ok(table) if table.is_indexed() => Ok(format!("`{}`", table.column.name)),
             Ok(table) if is_too_large(&mut connection, &table).await? => {
@@ -80,5 +84,12 @@ async fn describe_outboxes(database: &dyn SqlDatabase, pipeline: &Pipeline) -> R
         let text = format!("a BLACKHOLE table such as `{name}` has no rows to compare");
         Finding::good(SUBJECT, text)
     });
-    Ok(lines.chain(blackhole).collect())
+    let weak = (!with_assigned_numbers.is_empty()).then(|| {
+        let names = shorten(with_assigned_numbers, "and").join(", ");
+        let text = diagnosis!(
+            "the application chooses the numbers of {names}, so a missed row with a low number is overlooked"
+        );
+        Finding::warning(SUBJECT, text.with_remedy("give the table a time column with an index"))
+    });
+    Ok(lines.chain(weak).chain(blackhole).collect())
 }
