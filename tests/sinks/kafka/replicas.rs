@@ -64,8 +64,17 @@ fn too_few_in_sync_replicas_are_reported_and_delivery_waits_for_them() {
         });
     }
     second.start();
-    for Demanding { relay, bed, .. } in &mut pipelines {
-        assert_eq!(bed.values(2), ["1", "2"]);
+    for (at, Demanding { relay, bed, .. }) in pipelines.iter_mut().enumerate() {
+        let mut reader = bed.committed_reader(&["events"]);
+        let records = reader.until("both events", |records| {
+            records.iter().any(|record| record.value_text() == Some("2"))
+        });
+        let mut values = Vec::from_iter(records.iter().filter_map(|record| record.value_text()));
+        // If the broker is away until the checkpoint's transaction times out, the unsaved event is sent again.
+        if at == 2 {
+            values.dedup();
+        }
+        assert_eq!(values, ["1", "2"]);
         relay.wait_ready();
     }
 }
