@@ -186,7 +186,7 @@ fn another_machine_keeps_the_row_of_an_event_that_was_given_up_into_a_local_file
 }
 
 #[test]
-fn the_halt_for_a_failed_mask_says_that_giving_up_loses_the_value() {
+fn an_event_that_is_given_up_after_a_failed_mask_can_be_replayed() {
     let bed = kept_rows::bed(Db::Postgres);
     let mask = "processors: [{type: mask, rules: [{path: payload.lat, action: round, digits: 1}]}, ";
     let mut relay = bed.relay(&kept_rows::pipeline(&bed, "", "").edit("processors: [", mask));
@@ -194,8 +194,12 @@ fn the_halt_for_a_failed_mask_says_that_giving_up_loses_the_value() {
     bed.app()
         .run(r#"INSERT INTO events (id, payload) VALUES ('e1', '{"lat": "north"}')"#);
     let position = position_of_halt(&mut relay);
-    assert!(relay.log().contains("but loses that value"), "{}", relay.log());
-    assert_ended(&give_up(&relay, &[&position]), 0, "the dead letter lacks the value");
+    assert_eq!(give_up(&relay, &[&position]).code, 0);
+    relay.run_once();
+    let corrected = mask.edit("action: round, digits: 1", "action: replace, value: 0");
+    relay.rewrite(&bed.fill(&kept_rows::pipeline(&bed, "", "").edit("processors: [", &corrected)));
+    assert_ended(&relay.command(&["dlq", "replay"], &["--all"]), 0, "1 published");
+    assert_eq!(bed.values(1), [r#"{"lat": 0}"#]);
 }
 
 #[test]

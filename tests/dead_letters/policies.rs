@@ -22,12 +22,7 @@ spec:
 ";
 
 fn pipeline(bed: &Bed, policy: &str, client_conf: &str) -> String {
-    let pipeline = match bed.db() {
-        Db::Postgres => PIPELINE.to_owned(),
-        // Also select the table for events that lack a field.
-        _ => PIPELINE.edit("<outbox>", "tables: ['<name>.*']"),
-    };
-    bed.fill(&pipeline)
+    bed.fill(PIPELINE)
         .edit("<policy>", policy)
         .edit("<client_conf>", client_conf)
 }
@@ -50,7 +45,7 @@ fn unroutable() -> Event {
     Event::of(r#""cell-1""#).event_type("")
 }
 
-/// An event without a payload. As a row, it goes to a table without a payload column.
+/// An event without a payload. As a row, it has a NULL there.
 fn invalid() -> Event {
     Event::default().event_type("events").key("cell-2")
 }
@@ -69,35 +64,15 @@ fn too_large_for_the_source() -> Event {
 fn write(bed: &Bed, events: &[Event]) {
     let mut app = bed.app();
     app.begin();
-    for events in events.chunk_by(|one, next| one.payload.is_some() == next.payload.is_some()) {
-        if bed.db() == Db::Postgres || events[0].payload.is_some() {
-            app.emit_all(events).unwrap();
-            continue;
-        }
-        for event in events {
-            let [event_type, key] = [&event.event_type, &event.aggregate_id].map(|text| text.as_deref().unwrap());
-            app.run(&format!(
-                "INSERT INTO without_payload (event_type, aggregate_id) VALUES ('{event_type}', '{key}')"
-            ));
-        }
-    }
+    app.emit_all(events).unwrap();
     app.commit();
 }
 
 /// A setting that fills batches. A full batch is over the topic's limit, unless the relay knows that limit.
 const GATHERING: &str = "linger.ms: 100";
 
-fn new_bed(db: Db) -> Bed {
-    let bed = Bed::new(db);
-    if db != Db::Postgres {
-        bed.app()
-            .run("CREATE TABLE without_payload (event_type VARCHAR(64), aggregate_id VARCHAR(64))");
-    }
-    bed
-}
-
 fn started(db: Db, policy: &str) -> (Bed, Relay) {
-    let bed = new_bed(db);
+    let bed = Bed::new(db);
     let limit = TOPIC_LIMIT.to_string();
     bed.kafka
         .create_topic(&bed.events(), 1, &[("max.message.bytes", &limit)]);
@@ -149,7 +124,7 @@ fn policy_skip_counts_bad_events_by_reason_and_delivers_the_rest_in_order(db: Db
     };
     for text in [
         "the event has no topic",
-        "no field `payload`",
+        "`payload`",
         "over its max.message.bytes",
         "over the limit of 262144",
     ] {
@@ -266,7 +241,7 @@ fn policy_halt_stops_exactly_at_an_unroutable_event(db: Db) {
 
 over_each!(policy_halt_stops_exactly_at_an_invalid_event: postgres, #[ignore] mysql, #[ignore] mariadb);
 fn policy_halt_stops_exactly_at_an_invalid_event(db: Db) {
-    halts_exactly_at(db, invalid(), "invalid", &["no field `payload`"]);
+    halts_exactly_at(db, invalid(), "invalid", &["`payload`"]);
 }
 
 over_each!(policy_halt_stops_exactly_at_an_event_too_large_for_its_topic: postgres, #[ignore] mysql, #[ignore] mariadb);
@@ -305,7 +280,7 @@ fn raising_the_topic_limit_after_a_halt_delivers_each_event_once(db: Db) {
 /// The topic's limit is lowered while the relay runs, so the broker refuses whole batches, including their good
 /// records.
 fn lowered_while_it_runs(db: Db, policy: &str, client_conf: &str) {
-    let bed = new_bed(db);
+    let bed = Bed::new(db);
     bed.kafka.create_topic(&bed.events(), 1, &[]);
     let mut relay = bed.relay(&pipeline(&bed, policy, client_conf));
     relay.start();

@@ -138,8 +138,13 @@ fn assert_records_match_debezium(db: Db, origin: RowOrigin) {
     let pipeline = build_pipeline(&bed, &cases) + DEAD_LETTERS;
     let mut relay = bed.relay(&match origin {
         RowOrigin::Log => pipeline.clone(),
-        RowOrigin::Backfill if db == Db::Postgres => pipeline.edit("<source>", "<source>, start: {backfill: true}"),
-        RowOrigin::Backfill => pipeline.edit("<source>", "id: src1, dsn: '<dsn>', start: {backfill: true}"),
+        RowOrigin::Backfill if db == Db::Postgres => {
+            pipeline.edit("<source>", "<source>, start: {backfill: {order_by: [id]}}")
+        }
+        RowOrigin::Backfill => pipeline.edit(
+            "<source>",
+            "id: src1, dsn: '<dsn>', start: {backfill: {order_by: [id]}}",
+        ),
         RowOrigin::DeadLetters => pipeline.edit("<routedByValue>.*", "<routedByValue>nothing"),
     });
     if origin == RowOrigin::Backfill {

@@ -502,13 +502,20 @@ fn rows_that_fail_a_debezium_task_are_published_or_skipped_as_unroutable() {
 /// Debezium's task fails if the table has no id column.
 #[test]
 #[ignore = "make test-all"]
-fn without_an_id_column_the_id_is_the_log_position() {
+fn without_an_id_column_the_pipeline_halts_until_the_id_is_the_log_position() {
     let case = case("p25");
     let (bed, mut relay) = on_postgres(&case);
     relay.start();
     relay.wait_ready();
     run_on_postgres(&bed, &case.sql);
-    relay.wait_published(1);
+    relay.wait_halted(&["has no column `id`", "set it to `null`"]);
+    let file = std::fs::read_to_string(relay.pipeline_file()).unwrap();
+    relay.rewrite(&crate::support::EditText::edit(
+        &*file,
+        "event_id: id  #",
+        "event_id: null  #",
+    ));
+    relay.run_once();
     let mut reader = bed.reader(&["outbox.event.p25.order"]);
     let record = &reader.exactly(1)[0];
     assert_eq!(

@@ -93,16 +93,12 @@ fn tables_with_a_time_or_a_status_on_postgres_give_the_waiting_rows_and_the_reco
 #[ignore = "make test-all"]
 fn tables_whose_pollers_delete_rows_on_postgres_give_their_records() {
     let result = switch("goharvest", Db::Postgres, &[]);
-    let headers = json!({"df-event-id": "4", "tenant": "eu", "app": "shop"});
+    let headers = json!({"df-event-id": "5", "tenant": "eu", "app": "shop"});
     result.assert_records(
-        3,
+        4,
         &json!({"/topic": "nc05.orders", "/key": "o-11", "/value/order": 11, "/headers": headers}),
     );
-    assert!(
-        result.records[2]["value"].is_null() && result.log.contains("is a tombstone"),
-        "{}",
-        result.log
-    );
+    assert!(result.records[3]["value"].is_null(), "{}", result.log);
     switch("nakadi", Db::Postgres, &[]).assert_records(
         3,
         &json!({"/topic": "nc11.order.placed", "/key": "o-11", "/value/order": 11, "/headers/df-event-id": ID}),
@@ -124,10 +120,13 @@ fn tables_on_mysql_give_the_records_of_their_pollers() {
         &json!({"/topic": "nc19.orders", "/key": "o-11", "/value/order": 11, "/headers/df-event-id": ID, "/headers/tenant": "eu"}),
     );
     let result = switch("oagudo", Db::Mysql, &["--topic", "orders"]);
-    result.assert_records(
-        3,
-        &json!({"/value/order": 11, "/headers": {"df-event-id": ID, "trace_id": "t-11"}}),
-    );
+    // Order 12 is due in an hour.
+    let [_, record] = &result.records[..] else {
+        panic!("{:?}", result.records)
+    };
+    assert_eq!(record["value"]["order"], 11);
+    assert_eq!(record["headers"], json!({"df-event-id": ID, "trace_id": "t-11"}));
+    assert!(result.log.contains("`scheduled_at` lies ahead"), "{}", result.log);
     assert!(
         result.said.contains("does not wait for `scheduled_at`"),
         "{}",

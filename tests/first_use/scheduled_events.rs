@@ -83,8 +83,8 @@ fn the_scheduled_event_releases_due_events_into_any_outbox(db: Db) {
     }
 }
 
-over_each!(the_pipeline_warns_once_of_a_row_that_is_due_later: postgres, mysql);
-fn the_pipeline_warns_once_of_a_row_that_is_due_later(db: Db) {
+over_each!(a_row_that_is_due_later_is_not_sent: postgres, mysql);
+fn a_row_that_is_due_later_is_not_sent(db: Db) {
     let bed = kept_rows::bed(db);
     let mut app = bed.app();
     app.run("ALTER TABLE events ADD available_at timestamp(6) NULL, ADD expires_at timestamp(6) NULL");
@@ -92,10 +92,7 @@ fn the_pipeline_warns_once_of_a_row_that_is_due_later(db: Db) {
     relay.start_ready();
     app.run("INSERT INTO events (id, payload, available_at, expires_at) VALUES ('now', '1', now(), '2037-01-01')");
     relay.wait_published(1);
-    assert_eq!(relay.count_log("lies ahead"), 0);
-    for count in [2, 3] {
-        app.run("INSERT INTO events (id, payload, available_at) VALUES ('later', '2', '2037-01-01')");
-        relay.wait_published(count);
-    }
-    assert_eq!(relay.count_log("its `available_at` lies ahead"), 1);
+    app.run("INSERT INTO events (id, payload, available_at) VALUES ('later', '2', '2037-01-01')");
+    relay.wait_halted(&["its `available_at` lies ahead", "columns.due_at: null"]);
+    assert_eq!(bed.values(1), ["1"]);
 }

@@ -116,11 +116,9 @@ fn masked_values_never_leak_and_invalid_events_are_dead_lettered(db: Db) {
     let mut app = bed.app();
     let good = r#"{"customer": {"email": "secret-1@example.com"}, "cards": [{"kind": "x",  "number": "secret"}], "total": 12.345}"#;
     let lacking = r#"{"customer": {"email": "secret-1@example.com"}, "cards": [{"kind": "x", "number": "secret"}]}"#;
-    let unmaskable = r#"{"customer": {"email": "secret-1@example.com"}, "cards": [], "total": "secret"}"#;
     for event in [
         order(good),
         order(lacking),
-        order(unmaskable),
         order(good).event_type("order.unknown"),
         order(r#"{"customer": {}, "cards": [{"kind": null}], "total": 1}"#),
         Event::of(good).event_type("order.created"),
@@ -132,14 +130,10 @@ fn masked_values_never_leak_and_invalid_events_are_dead_lettered(db: Db) {
          UPDATE customers SET city = 'Rome' WHERE id = 1;
          DELETE FROM customers WHERE id = 1",
     );
-    relay.wait_settled(9);
+    relay.wait_settled(8);
     assert_eq!(relay.published(), 4);
     let reasons = ["schema_validation_failed", "poison_message"];
-    assert_eq!(reasons.map(|reason| relay.dead_lettered(reason)), [4, 1]);
-
-    // Only INFO: from the pipeline file alone, the rule may be meant for the other table.
-    let line = relay.wait_log("the table has no such column");
-    assert!(line.contains("INFO") && line.contains("path="), "{line}");
+    assert_eq!(reasons.map(|reason| relay.dead_lettered(reason)), [4, 0]);
 
     let events = records(&bed, "events", 1);
     let text = events[0].value_text().unwrap();
@@ -173,15 +167,11 @@ fn masked_values_never_leak_and_invalid_events_are_dead_lettered(db: Db) {
         ]
     );
 
-    let letters = records(&bed, "dead", 5);
+    let letters = records(&bed, "dead", 4);
     for (letter, (reason, error)) in letters.iter().zip([
         (
             "schema_validation_failed",
             "the payload does not match its schema `order.created/1.0.0`: it lacks `total`, which the schema rule `/required` requires",
-        ),
-        (
-            "poison_message",
-            "`payload.total` cannot be masked: it is text; expected a number",
         ),
         (
             "schema_validation_failed",
@@ -201,13 +191,17 @@ fn masked_values_never_leak_and_invalid_events_are_dead_lettered(db: Db) {
         );
         assert_eq!(said(letter, "topic"), Some(bed.events().as_str()));
     }
-    assert_eq!((letters[0].key_text(), letters[4].key_text()), (Some("5"), None));
+    assert_eq!((letters[0].key_text(), letters[3].key_text()), (Some("5"), None));
     assert_eq!(
         payload(&bed, &letters[0]),
         json!({"customer": {"email": HASH}, "cards": [{"kind": "x"}]})
     );
-    assert_eq!(
-        payload(&bed, &letters[1]),
-        json!({"customer": {"email": HASH}, "cards": [], "total": null})
-    );
+    app.emit(&order(
+        r#"{"customer": {"email": "secret-1@example.com"}, "cards": [], "total": "secret"}"#,
+    ));
+    relay.wait_halted(&[
+        "`payload.total` cannot be masked: it is text; expected a number",
+        "unmasked: store",
+    ]);
+    records(&bed, "dead", 4);
 }

@@ -1,5 +1,6 @@
 //! How events become records.
 
+mod changed_outbox;
 mod envelopes;
 mod filters;
 mod java_libraries;
@@ -9,6 +10,7 @@ mod on_update;
 mod outbox;
 mod outbox_columns;
 mod schema_registry;
+mod secrets;
 mod sequences;
 mod skips;
 mod test_command;

@@ -13,6 +13,11 @@ fn started(bed: &TestBed, pipeline: &str) -> Relay {
     relay
 }
 
+/// [`OUTBOX`] with a setting that permits a wrong record.
+fn permitting(setting: &str) -> String {
+    OUTBOX.edit("raw_payload", &format!("{setting}, raw_payload"))
+}
+
 /// The records by key, which is the aggregate id.
 fn by_key(records: &[Record]) -> BTreeMap<&str, &Record> {
     let keyed = records.iter().map(|record| (record.key_text().expect("a key"), record));
@@ -65,7 +70,7 @@ fn payloads_arrive_byte_for_byte() {
 #[test]
 fn a_message_that_is_not_a_json_object_is_sent_unchanged_as_the_payload() {
     let bed = TestBed::new();
-    let mut relay = started(&bed, OUTBOX);
+    let mut relay = started(&bed, &permitting("on_missing: skip"));
     let every_byte: Vec<u8> = (0..=255).collect();
     let contents: [&[u8]; 8] = [
         b"plain text",
@@ -119,7 +124,7 @@ fn a_payload_of_10_mb_arrives_byte_for_byte() {
 #[test]
 fn missing_null_and_empty_fields_give_the_expected_topic_key_headers_and_value() {
     let bed = TestBed::new();
-    let pipeline = OUTBOX.edit(
+    let pipeline = permitting("tombstone_on_null: true").edit(
         "topic: '<topic>'",
         "topic: '<name>.${event_type}', default_topic: '<name>.default', additional_headers: {x: extra}",
     ) + "  errors: {invalid: skip}\n";
@@ -195,7 +200,7 @@ fn missing_null_and_empty_fields_give_the_expected_topic_key_headers_and_value()
 #[test]
 fn topic_and_key_templates_can_use_nested_payload_fields() {
     let bed = TestBed::new();
-    let pipeline = OUTBOX.edit(
+    let pipeline = permitting("on_missing: skip").edit(
         "topic: '<topic>'",
         "topic: '<name>.${payload.customer.region}', key: '${aggregate_id}/${payload.lines.count}', default_topic: '<name>.default'",
     );
@@ -249,7 +254,10 @@ fn rows_of_every_payload_type_arrive_as_the_server_prints_them() {
             ));
         }
     }
-    let mut relay = started(&bed, &OUTBOX.edit("prefixes: [outbox]", "tables: ['*_outbox']"));
+    let mut relay = started(
+        &bed,
+        &permitting("tombstone_on_null: true").edit("prefixes: [outbox]", "tables: ['*_outbox']"),
+    );
     app.batch_execute(&insert).unwrap();
     app.batch_execute("INSERT INTO o2_outbox (aggregate_id, payload) VALUES ('text empty', '')")
         .unwrap();
@@ -317,16 +325,15 @@ fn each_outbox_of_a_pipeline_uses_its_own_processor_and_column_mapping() {
     transaction
         .batch_execute(&format!(
             "INSERT INTO orders_outbox VALUES (1, 'Order', 42, 'paid', '{{\"a\":1}}', 'acme', NULL);
-             INSERT INTO payments_outbox VALUES ('{uuid}', 'Payment', '{uuid}', 'captured', '\\x00ff');
-             INSERT INTO other_outbox VALUES ('nobody takes it')"
+             INSERT INTO payments_outbox VALUES ('{uuid}', 'Payment', '{uuid}', 'captured', '\\x00ff')"
         ))
         .unwrap();
     transaction.emit("audit.login", r#"{"id": "e", "payload": {"user": 1}}"#);
     transaction.emit("outbox", r#"{"payload": "no processor takes this prefix"}"#);
     transaction.emit("audit", "another prefix");
     transaction.commit().unwrap();
-    relay.wait_settled(6);
-    assert_eq!(relay.skipped("unroutable"), 2);
+    relay.wait_settled(5);
+    assert_eq!(relay.skipped("unroutable"), 1);
     assert_eq!(relay.skipped("foreign_prefix"), 1);
     let mut reader = bed.reader(&["orders.paid", "payments.captured", "audit"]);
     let records = reader.exactly(3);
@@ -365,30 +372,34 @@ fn each_outbox_of_a_pipeline_uses_its_own_processor_and_column_mapping() {
     assert_eq!(envelope["after"], serde_json::json!({"user": 1}));
     assert_eq!(envelope["op"], "c");
     assert_eq!(envelope["source"]["table"], "audit.login");
+    bed.run("INSERT INTO other_outbox VALUES ('nobody takes it')");
+    relay.wait_halted(&["is taken by no outbox processor"]);
 }
 
 #[test]
-fn a_row_whose_table_lacks_a_column_is_handled_as_a_message_without_that_field() {
+fn a_table_may_lack_a_column_of_its_topic_if_permitted_but_never_its_payload() {
     let bed = TestBed::new();
     let mut app = bed.app();
     app.batch_execute(
         "CREATE TABLE a_outbox (aggregate_id text, event_type text); CREATE TABLE b_outbox (payload text, event_type text)",
     )
     .unwrap();
-    let pipeline = OUTBOX.edit("prefixes: [outbox]", "tables: ['*_outbox']").edit(
-        "topic: '<topic>'",
-        "topic: '<name>.${event_type}', default_topic: '<topic>'",
-    ) + "  errors: {invalid: skip}\n";
+    let pipeline = permitting("on_missing: skip")
+        .edit("prefixes: [outbox]", "tables: ['*_outbox']")
+        .edit(
+            "topic: '<topic>'",
+            "topic: '<name>.${event_type}', default_topic: '<topic>'",
+        )
+        + "  errors: {invalid: skip}\n";
     let mut relay = started(&bed, &pipeline);
     app.batch_execute(
-        "INSERT INTO a_outbox VALUES ('k', 'made');
-         INSERT INTO b_outbox VALUES ('no type', NULL), ('empty type', ''), ('typed', 'made');
+        "INSERT INTO b_outbox VALUES ('no type', NULL), ('empty type', ''), ('typed', 'made');
          ALTER TABLE b_outbox DROP COLUMN event_type;
          INSERT INTO b_outbox VALUES ('no column')",
     )
     .unwrap();
-    relay.wait_settled(5);
-    assert_eq!(relay.skipped("invalid"), 1);
+    bed.run("INSERT INTO a_outbox VALUES ('k', 'made')");
+    relay.wait_halted(&["`public.a_outbox` has no column `payload`"]);
     let mut reader = bed.reader(&["events"]);
     let values: Vec<_> = reader
         .exactly(3)
@@ -409,7 +420,7 @@ fn a_null_or_empty_column_gives_the_same_record_as_a_null_or_empty_json_field() 
         "CREATE TABLE o_outbox (event_type text, aggregate_id text, aggregate_type text, extra text, payload json)",
     )
     .unwrap();
-    let pipeline = OUTBOX
+    let pipeline = permitting("tombstone_on_null: true")
         .edit("prefixes: [outbox]", "prefixes: [outbox], tables: ['*_outbox']")
         .edit(
             "topic: '<topic>'",
@@ -502,7 +513,7 @@ fn a_row_deleted_in_its_own_transaction_arrives_and_other_changes_are_counted() 
 #[test]
 fn non_transactional_messages_arrive_once_also_from_a_rolled_back_transaction() {
     let bed = TestBed::new();
-    let mut relay = started(&bed, OUTBOX);
+    let mut relay = started(&bed, &permitting("allow_non_transactional: true"));
     let mut app = bed.app();
     let message = |transactional: bool, text: &str| {
         format!(r#"SELECT pg_logical_emit_message({transactional}, 'outbox', '{{"payload": "{text}"}}')"#)

@@ -39,7 +39,7 @@ fn a_message_without_its_key_field_is_reported_once() {
         relay.wait_published(count);
     }
     relay.stop();
-    assert_eq!(relay.count_log("lacks the field for its key"), 1);
+    assert_eq!(relay.count_log("lacks `aggregate_id` for its key"), 1);
 }
 
 #[test]

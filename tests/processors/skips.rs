@@ -57,7 +57,7 @@ fn an_event_skipped_by_a_second_sink_raises_an_alert() {
 }
 
 #[test]
-fn each_almost_matching_prefix_and_the_first_non_transactional_message_warn_once() {
+fn each_almost_matching_prefix_warns_once_and_only_a_selected_non_transactional_message_is_invalid() {
     let bed = TestBed::new();
     let mut relay = bed.relay(OUTBOX);
     relay.start_ready();
@@ -73,17 +73,12 @@ fn each_almost_matching_prefix_and_the_first_non_transactional_message_warn_once
     for prefix in ["outbox_v2", "outbox.orders"] {
         assert_eq!(relay.count_log(&format!("prefix=\"{prefix}\" selected=\"outbox\"")), 1);
     }
-    assert_eq!(
-        relay.count_log("non-transactional"),
-        0,
-        "a foreign prefix is no mistake"
-    );
 
-    bed.run("SELECT pg_logical_emit_message(false, 'outbox', n::text) FROM generate_series(4, 5) n");
-    app.emit("outbox", "6");
-    relay.run_once();
-    assert_eq!(bed.values(5), ["1", "3", "4", "5", "6"]);
-    assert_eq!(relay.count_log("writes non-transactional messages"), 1);
+    bed.run("SELECT pg_logical_emit_message(false, 'outbox', '4')");
+    app.emit("outbox", "5");
+    relay.start();
+    relay.wait_halted(&["may have rolled back", "allow_non_transactional: true"]);
+    assert_eq!(bed.values(2), ["1", "3"]);
 }
 
 over_each!(a_deltaforge_pipeline_skips_an_outbox_that_its_tables_setting_does_not_list: mysql, #[ignore] mariadb);

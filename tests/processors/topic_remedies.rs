@@ -101,7 +101,7 @@ fn a_message_that_is_not_json_is_kept_as_a_dead_letter_and_the_others_arrive() {
     let mut messages = events();
     messages.insert(1, broken.to_owned());
     let pipeline = pipeline(RIGHT, "");
-    let mut relay = halted(&bed, &pipeline, &messages, "keep the event as a dead letter");
+    let mut relay = halted(&bed, &pipeline, &messages, "fix the application");
     let log = relay.log();
     assert!(
         log.contains("trailing comma at line 1 column 23") && !log.contains("default_topic"),

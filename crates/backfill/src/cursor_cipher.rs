@@ -6,9 +6,10 @@ use openssl::symm::{Cipher, decrypt_aead, encrypt_aead};
 use secrecy::ExposeSecret;
 use sha2::{Digest, Sha256};
 use tailpost_config::ProcessorConfig;
-use tailpost_config::pipeline::{MaskAction, MaskConfig};
-use tailpost_config::syntax::path::PathStep;
+use tailpost_config::pipeline::{MaskAction, find_masked_column};
 use tailpost_core::row::Table;
+use tailpost_source::TableError;
+use tailpost_source::backfill_plan::BackfillPurpose;
 
 pub(crate) const NONCE_BYTES: usize = 12;
 pub(crate) const TAG_BYTES: usize = 16;
@@ -16,40 +17,55 @@ pub(crate) const TAG_BYTES: usize = 16;
 /// A key for AES-256-GCM, derived from the key of the pipeline's first `hash` rule.
 pub struct CursorCipher([u8; 32]);
 
-fn configs_of_mask_processors(processors: &[ProcessorConfig]) -> impl Iterator<Item = &MaskConfig> {
-    processors.iter().filter_map(|processor| match processor {
-        ProcessorConfig::Mask(mask) => Some(&**mask),
-        ProcessorConfig::Outbox(_) | ProcessorConfig::Filter(_) | ProcessorConfig::Validate(_) => None,
-    })
+/// How a table's cursor is kept from the readers of the checkpoint.
+pub struct CursorSecrecy {
+    /// Whether a mask hides one of the cursor's columns.
+    pub is_masked: bool,
+    pub cipher: Option<CursorCipher>,
 }
 
-/// Whether a mask changes one of these columns.
-pub fn is_any_column_masked(processors: &[ProcessorConfig], table: &Table, columns: &[String]) -> bool {
-    let applies = |mask: &&MaskConfig| {
-        let mut patterns = mask.tables.iter();
-        mask.tables.is_empty()
-            || patterns.any(|pattern| pattern.matches_table_with_case(table.name_case, &table.schema, &table.name))
-    };
-    let mut rules = configs_of_mask_processors(processors)
-        .filter(applies)
-        .flat_map(|mask| &mask.rules);
-    rules.any(|rule| matches!(rule.path.steps(), [PathStep::Member(name), ..] if columns.iter().any(|column| **column == **name)))
+impl CursorSecrecy {
+    /// `columns` are those of the cursor.
+    ///
+    /// # Errors
+    /// A mask hides one of them, the checkpoint is on a server, and no key can encrypt the cursor.
+    pub fn new(purpose: &BackfillPurpose, table: &Table, columns: &[String]) -> Result<Self, TableError> {
+        let (BackfillPurpose::Pipeline(pipeline) | BackfillPurpose::Refill(pipeline, _)) = purpose else {
+            return Ok(Self {
+                is_masked: false,
+                cipher: None,
+            });
+        };
+        let cipher = CursorCipher::new(&pipeline.processors);
+        match find_masked_column(&pipeline.processors, table, columns.iter()) {
+            Some(column) if cipher.is_none() && pipeline.has_checkpoint_on_server() => Err(TableError::ExposedCursor {
+                table: format!("{}.{}", table.schema, table.name),
+                column: column.clone(),
+            }),
+            masked => Ok(Self {
+                is_masked: masked.is_some(),
+                cipher,
+            }),
+        }
+    }
 }
 
 impl CursorCipher {
     /// `None` if no mask has a key.
-    pub fn new(processors: &[ProcessorConfig]) -> Option<Self> {
-        configs_of_mask_processors(processors)
-            .flat_map(|mask| &mask.rules)
-            .find_map(|rule| match &rule.action {
-                MaskAction::Hash(key) => Some(Self(
-                    Sha256::new_with_prefix("tailpost cursor")
-                        .chain_update(key.expose_secret())
-                        .finalize()
-                        .into(),
-                )),
-                MaskAction::Remove | MaskAction::Replace(_) | MaskAction::Round(_) => None,
-            })
+    fn new(processors: &[ProcessorConfig]) -> Option<Self> {
+        let mut rules = processors
+            .iter()
+            .filter_map(ProcessorConfig::as_mask)
+            .flat_map(|mask| &mask.rules);
+        rules.find_map(|rule| match &rule.action {
+            MaskAction::Hash(key) => Some(Self(
+                Sha256::new_with_prefix("tailpost cursor")
+                    .chain_update(key.expose_secret())
+                    .finalize()
+                    .into(),
+            )),
+            MaskAction::Remove | MaskAction::Replace(_) | MaskAction::Round(_) => None,
+        })
     }
 
     /// The same values give the same text, so positions can be compared.

@@ -1,6 +1,7 @@
 //! Reads the meaning of a column from its name.
 
 use crate::lowercase_alphanumerics;
+use crate::pipeline::column_names_match_loosely;
 
 /// Words around a column's name that do not change its meaning, as in `event_payload_json`.
 const PREFIXES: &str = "event message msg outbox domainevent integrationevent kafka mq nats amqp ce record \
@@ -63,4 +64,20 @@ pub fn may_be_sent_mark(name: &str) -> bool {
     is_status_name(name)
         || is_sent_flag_name(name)
         || sending_time_words().any(|word| name_contains_any_part(name, word))
+}
+
+/// Whether a poller would hold an event back until the time in this column. Only whole names count, because
+/// `flight_delayed_until` is the application's own data.
+pub fn is_due_time_name(name: &str) -> bool {
+    const NAMES: &str = "availableat availablefrom delayuntil delayeduntil deliverafter deliverat dueat notbefore \
+        processafter publishafter publishat runat scheduleat scheduledat scheduledfor scheduledtime sendafter sendat \
+        visibleafter visibleat";
+    NAMES.split(' ').any(|known| column_names_match_loosely(known, name))
+}
+
+/// Whether a poller would drop an event after the time in this column.
+pub fn is_expiry_name(name: &str) -> bool {
+    const NAMES: &str = "expireat expires expiresat expireson expiration expirationat expirationdate expirationtime \
+        expiry expiryat expirydate expirytime notafter validuntil";
+    NAMES.split(' ').any(|known| column_names_match_loosely(known, name))
 }

@@ -39,7 +39,7 @@ pub use alerts::{AlertFile, load_alerts};
 pub use document::check_yaml_bracket_depth;
 pub use dsn::{MongodbDsn, MysqlDsn, MysqlHost, PostgresDsn};
 pub use environment::{Environment, ProcessEnvironment};
-pub use error::suggest::lowercase_alphanumerics;
+pub use error::suggest::{is_nearly_equal, lowercase_alphanumerics};
 pub use error::{ConfigError, ConfigErrors, LineAndColumn, Violation};
 pub(crate) use error::{ConfigNote, FileProblem};
 pub use inputs::InputFiles;
@@ -369,6 +369,22 @@ pub fn load_text(path: &Path, text: &str, environment: &impl Environment) -> Res
         facts,
         ..
     } = reader;
+    for (_, template) in &facts.templates {
+        if let Some(violation) = violations.iter_mut().find(|found| found.path == template.path) {
+            template.add_correction(&mut violation.what);
+        }
+    }
+    if let (Ok(pipeline), true) = (&pipeline, violations.is_empty()) {
+        let fields = pipeline.source.outbox_fields().field_names();
+        violations.extend(facts.templates.iter().filter_map(|(number, template)| {
+            let message = template.describe_fault(&fields)?.line();
+            Some(UnlocatedFinding {
+                number: *number,
+                path: template.path.clone(),
+                what: FileProblem::Refused { message },
+            })
+        }));
+    }
     match pipeline {
         Ok(mut pipeline) if violations.is_empty() => {
             if pipeline.cleanup.is_some() {
@@ -408,17 +424,10 @@ pub fn load_text(path: &Path, text: &str, environment: &impl Environment) -> Res
                 name_place: places.get(&name_number).copied(),
             })
         }
-        _ => {
-            for (_, template) in &facts.templates {
-                if let Some(violation) = violations.iter_mut().find(|found| found.path == template.path) {
-                    template.add_correction(&mut violation.what);
-                }
-            }
-            Err(ConfigError {
-                path: path.to_owned(),
-                violations: locate_violations(path, text, violations),
-            })
-        }
+        _ => Err(ConfigError {
+            path: path.to_owned(),
+            violations: locate_violations(path, text, violations),
+        }),
     }
 }
 

@@ -25,7 +25,7 @@ pub struct DeadLetter {
     /// The event's position in the source's log, as text.
     pub position: String,
     pub event_id: Bytes,
-    /// The topic or URL that the event was meant for, if it is known.
+    /// The topic that the event was meant for, or the server and fields of its URL, if they are known.
     pub target: Option<String>,
     pub time: SystemTime,
     pub attempts: u32,
@@ -59,6 +59,9 @@ pub struct OmittedValue {
 }
 
 impl DeadLetter {
+    /// Begins a `target` that has only the server and the field values of a URL, because the rest may be a secret.
+    pub const URL_TEMPLATE: &str = "template:";
+
     /// Advice for the operator. `tailpost dlq replay` skips a stub, so a stub needs other advice than its reason has.
     pub fn remedy(&self) -> &'static str {
         match self.stub {

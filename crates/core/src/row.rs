@@ -93,6 +93,9 @@ pub enum SqlScalar {
     Int16,
     Int32,
     Int64,
+    /// PostgreSQL's `oid`, which usually names a large object. It is stored as `Int64`, which earlier versions know.
+    #[serde(rename = "int64", skip_deserializing)]
+    ObjectId,
     Float32,
     Float64,
     Decimal {

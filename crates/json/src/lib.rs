@@ -9,6 +9,7 @@ mod connect_schema;
 mod double;
 mod edit;
 mod expand;
+mod nested;
 mod reader;
 mod scan;
 
@@ -19,6 +20,7 @@ pub use connect_schema::{ConnectSchema, strip_connect_schema, wrap_with_connect_
 pub use double::format_java_double;
 pub use edit::{EditAction, JsonLookup, NotJson, edit_at_paths};
 pub use expand::{expand_like_debezium, infer_connect_schema, write_number};
+pub use nested::{MemberPath, any_nested_member, has_duplicate_member};
 pub use reader::{JsonReadError, JsonReader, JsonToken, MemberNameMatcher};
 pub use scan::unescaped_prefix_len;
 use scan::{JsonScanner, RawJsonString};

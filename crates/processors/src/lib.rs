@@ -1,8 +1,8 @@
 //! Turns each change event into a record for the sink, a counted skip, or an error for the pipeline's error policy.
 //!
 //! [`ProcessorChain`] runs the processors in the order of the pipeline file. If no processor takes a change of an ordinary
-//! table, the module `table` builds its record from the sink's settings. All this code is pure and synchronous, and
-//! reads no clock. So an event produces exactly the same record on every delivery.
+//! table, the module `table` builds its record from the sink's settings. All this code is pure and synchronous. It
+//! reads the clock only to refuse an event that is due later. So an event produces exactly the same record on every delivery.
 //!
 //! Most pipelines need only `OutboxProcessor`, in `outbox/mod.rs`.
 
@@ -18,12 +18,15 @@ mod inspected_change;
 mod mask;
 mod notice;
 mod outbox;
+mod refusal;
 mod replay_filter;
 mod routing;
+mod similar_members;
 mod sink_settings;
 mod table;
+mod table_cache;
+mod table_guard;
 mod template;
-mod unknown_columns;
 mod unreadable;
 mod validate;
 
@@ -31,8 +34,8 @@ use std::collections::HashMap;
 use std::sync::{Arc, OnceLock};
 
 pub use dead_letter::{
-    DeadLetterBuilder, DeadLetterError, RestoredEvent, is_malformed_outbox_library_row, restore_for_replay,
-    was_refused_after_masking,
+    DeadLetterBuilder, DeadLetterError, RestoredEvent, is_malformed_outbox_library_row, resolve_stored_target,
+    restore_for_replay, was_refused_after_masking,
 };
 pub(crate) use encoding::RecordToEncode;
 pub use encoding::{EncodingFailure, EncodingStep, schema_fields_of_dead_letter, write_confluent_wire_format};
@@ -48,6 +51,7 @@ pub use outbox::stored_header_values;
 pub use replay_filter::{DeadLetteredEvents, SharedEventId, WantedEventIds};
 use sink_settings::{SinkRecordSettings, SinkTarget, TopicNaming};
 use table::TableRecordBuilder;
+use table_guard::TableGuard;
 use tailpost_clients::schema_registry::{RegistryAndFormat, RegistryAnswer, SchemaRequest};
 use tailpost_config::pipeline;
 use tailpost_config::pipeline::Pipeline;
@@ -56,7 +60,6 @@ use tailpost_core::position::UnprefixedIdOutbox;
 use tailpost_core::record::Record;
 use tailpost_core::skip::SkipReason;
 use tailpost_stores::sequences::PipelineSequenceNumbers;
-pub use unknown_columns::UnknownColumn;
 use validate::ValidateProcessor;
 
 /// One step of a pipeline between its source and its sink.
@@ -102,6 +105,8 @@ pub enum ProcessOutcome {
 pub struct ProcessorChain {
     processors: Vec<AnyProcessor>,
     tables: TableRecordBuilder,
+    /// `None` if the source has no tables with fixed columns.
+    guard: Option<Box<TableGuard>>,
     /// `None` if the sink encodes nothing.
     encoding: Option<Box<EncodingStep>>,
     /// The event that waits for a schema, and the index of the last processor that had it.
@@ -138,6 +143,11 @@ impl AnyProcessor {
             Self::Mask(mask) => mask.take_masked_count(),
             Self::Validate(validate) => validate.take_invalid_event_count(),
         }
+    }
+
+    /// Whether no later processor sees the event, unless this one is a filter.
+    fn takes(&self, event: &ChangeEvent) -> bool {
+        matches!(self, Self::Outbox(outbox) if outbox.matching_outbox_change(event).is_some())
     }
 
     /// The known parts of the record that this processor would have built, for an event that failed earlier in the
@@ -186,6 +196,7 @@ impl ProcessorChain {
     fn from_pipeline(pipeline: &Pipeline, sink_settings: &SinkRecordSettings<'_>) -> Self {
         Self {
             encoding: EncodingStep::new(&pipeline.sink).map(Box::new),
+            guard: TableGuard::new(pipeline).map(Box::new),
             ..Self::from_processors(&pipeline.processors, sink_settings, pipeline.sink.envelope())
         }
     }
@@ -202,7 +213,7 @@ impl ProcessorChain {
                 AnyProcessor::Outbox(Box::new(OutboxProcessor::new(config, sink_settings, envelope.clone())))
             }
             pipeline::ProcessorConfig::Filter(config) => {
-                AnyProcessor::Filter(Box::new(FilterProcessor::new(config, source_id)))
+                AnyProcessor::Filter(Box::new(FilterProcessor::new(config, source_id, configs)))
             }
             pipeline::ProcessorConfig::Mask(config) => AnyProcessor::Mask(Box::new(MaskProcessor::new(config))),
             pipeline::ProcessorConfig::Validate(config) => {
@@ -212,6 +223,7 @@ impl ProcessorChain {
         Self {
             processors: processors.collect(),
             tables: TableRecordBuilder::new(sink_settings, envelope),
+            guard: None,
             encoding: None,
             waiting: None,
             sequences: None,
@@ -398,6 +410,10 @@ impl ProcessorChain {
         first: usize,
         mut event: ChangeEvent,
     ) -> Result<ProcessOutcome, ProcessError> {
+        if let Some(fault) = self.find_table_fault(&event) {
+            let error = ProcessError::new(event, EventProblem::UnfitTable { fault }, PartialRecord::default());
+            return Err(self.complete_refusal(error, 0));
+        }
         for index in first..self.processors.len() {
             match self.processors[index].process(event) {
                 Ok(StepOutcome::Done(outcome)) => return Ok(outcome),
@@ -410,7 +426,13 @@ impl ProcessorChain {
                     return Ok(ProcessOutcome::Wait);
                 }
                 Ok(StepOutcome::Encode(unencoded)) => return self.encode_record(index, unencoded),
-                Err(error) => return Err(self.attach_partial_record_to_error(error, index)),
+                Err(error) => {
+                    let error = self.with_refusing_processor(error, index);
+                    return Err(match self.processors[index] {
+                        AnyProcessor::Outbox(_) => error,
+                        _ => self.complete_refusal(error, index + 1),
+                    });
+                }
             }
         }
         // No processor takes an unreadable change.
@@ -436,31 +458,6 @@ impl ProcessorChain {
     fn mark_replay_conditions_met(&mut self, event: &ChangeEvent) {
         if let Some(replay_filter) = &mut self.replay_filter {
             replay_filter.mark_conditions_met_by_event(event);
-        }
-    }
-
-    /// Adds the known parts of the record to the error of a mask or validate processor. These processors reject an
-    /// event before its record is built.
-    #[cold]
-    fn attach_partial_record_to_error(&mut self, mut error: ProcessError, index: usize) -> ProcessError {
-        self.note_refusing_processor(&mut error, index);
-        if let Some(AnyProcessor::Mask(_) | AnyProcessor::Validate(_)) = self.processors.get(index) {
-            let event = &error.change;
-            let partial_record = self.processors[index..]
-                .iter_mut()
-                .find_map(|processor| processor.partial_record(event));
-            *error.partial_record = partial_record.unwrap_or_else(|| self.non_outbox_partial_record(&error.change));
-        }
-        error
-    }
-
-    fn note_refusing_processor(&self, error: &mut ProcessError, index: usize) {
-        error.progress.processor = Some(index);
-        if error.problem.may_be_caused_by_mask() {
-            error.progress.suspected_mask = self.processors[..index].iter().find_map(|processor| match processor {
-                AnyProcessor::Mask(mask) => mask.id_if_masked_last_event(),
-                AnyProcessor::Outbox(_) | AnyProcessor::Filter(_) | AnyProcessor::Validate(_) => None,
-            });
         }
     }
 

@@ -139,16 +139,27 @@ struct WhereCondition {
     event_id: Option<String>,
     /// Whether the current event has had the value, before or after a mask.
     is_met: bool,
+    has_warned: bool,
 }
 
 /// With `outbox`, the four standard names mean that processor's fields.
 fn field_equals_filter(name: &str, text: &str, outbox: Option<&OutboxConfig>) -> FilterConfig {
-    let field = match (name, outbox.map(|outbox| &outbox.columns)) {
-        ("event_id", Some(columns)) => columns.event_id.name().unwrap_or(name),
-        ("event_type", Some(columns)) => &columns.event_type,
-        ("aggregate_type", Some(columns)) => &columns.aggregate_type,
-        ("aggregate_id", Some(columns)) => &columns.aggregate_id,
-        _ => name,
+    let listed = outbox.and_then(|outbox| {
+        outbox
+            .columns
+            .standard_to_custom_names()
+            .find(|(standard, _)| *standard == name)
+    });
+    let fields = match (name, listed, outbox) {
+        ("event_id" | "event_type" | "aggregate_type" | "aggregate_id", Some((_, names)), _) => {
+            Vec::from_iter(names.all().map(String::as_str))
+        }
+        ("event_id", None, Some(outbox)) => vec![outbox.columns.event_id.name().unwrap_or(name)],
+        _ => vec![name],
+    };
+    let condition = |field: &str| FilterCondition {
+        field: field.split('.').map(str::to_owned).collect(),
+        test: FieldTest::OneOf(vec![FilterLiteral::Text(text.to_owned())]),
     };
     FilterConfig {
         id: "--where".to_owned(),
@@ -156,11 +167,9 @@ fn field_equals_filter(name: &str, text: &str, outbox: Option<&OutboxConfig>) ->
         outboxes: outbox.is_some(),
         kept_tables: KeptTables::default(),
         operations: None,
-        conditions: vec![FilterCondition {
-            field: field.split('.').map(str::to_owned).collect(),
-            test: FieldTest::OneOf(vec![FilterLiteral::Text(text.to_owned())]),
-        }],
-        demand: MatchMode::All,
+        conditions: fields.into_iter().map(condition).collect(),
+        demand: MatchMode::Any,
+        is_optional: true,
     }
 }
 
@@ -184,7 +193,8 @@ impl ReplayEventFilter {
                 continue;
             };
             wanted.is_met = filter.keeps_event(event);
-            if wanted.event_id.is_none() && !filter.take_unknown_columns().is_empty() {
+            let lacks_column = !wanted.is_met && filter.field_names().len() == 1 && filter.lacks_tested_column(event);
+            if lacks_column && wanted.event_id.is_none() && !std::mem::replace(&mut wanted.has_warned, true) {
                 tracing::warn!(
                     field = filter.field_names().join("."),
                     "--where names a column that a table does not have"
@@ -215,8 +225,9 @@ impl ProcessorChain {
                 .chain(outboxes)
                 .map(|outbox| field_equals_filter(name, text, outbox));
             WhereCondition {
+                has_warned: false,
                 filters: filters
-                    .map(|filter| FilterProcessor::new(&filter, pipeline.source.id()))
+                    .map(|filter| FilterProcessor::new(&filter, pipeline.source.id(), &pipeline.processors))
                     .collect(),
                 event_id: (name == "event_id").then(|| text.clone()),
                 is_met: false,

@@ -31,13 +31,21 @@ impl ProcessorChain {
         else {
             return self.run_processors_from_index(0, event);
         };
-        let mut partial_record = None;
+        let (mut partial_record, mut exposes_values) = (None, false);
+        // A column without a known name escapes every rule. The row of a layout has lost all but its key by now.
+        let has_unnamed_columns = reasons
+            .iter()
+            .any(|reason| reason.columns.is_none() && !reason.is_layout_mismatch);
         for processor in &mut self.processors {
             partial_record = processor.partial_record(&event);
             let applies = match processor {
                 _ if partial_record.is_some() => break,
                 // Run the mask processors, so that the dead letter is masked as far as possible.
-                AnyProcessor::Mask(_) => true,
+                AnyProcessor::Mask(mask) => {
+                    exposes_values |= mask.mask_what_it_can(&mut event).problem.is_some()
+                        || has_unnamed_columns && mask.applies_to(&event);
+                    false
+                }
                 AnyProcessor::Filter(filter) => !reasons
                     .iter()
                     .any(|reason| reason.affects_any_column(filter.field_names())),
@@ -54,10 +62,8 @@ impl ProcessorChain {
         }
         let partial_record = partial_record.unwrap_or_else(|| self.non_outbox_partial_record(&event));
         let reason = harmful.reason.clone();
-        Err(ProcessError::new(
-            event,
-            EventProblem::Unreadable { reason },
-            partial_record,
-        ))
+        let mut error = ProcessError::new(event, EventProblem::Unreadable { reason }, partial_record);
+        error.progress.exposes_values = exposes_values;
+        Err(error)
     }
 }

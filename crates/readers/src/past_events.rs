@@ -132,10 +132,13 @@ pub(crate) fn pipeline_for_replay(pipeline: Pipeline, command: &str, origin: &Re
             .sequence
             .iter_mut()
             .flat_map(|rule| [&mut rule.on_repeat, &mut rule.on_gap, &mut rule.on_backwards]);
-        // Only a dead letter has kept an event from the target while the checkpoint passed it.
+        let halts = pipeline.errors.invalid == tailpost_config::ErrorPolicy::Halt;
+        // Only a dead letter or a skip has kept an event from the target while the checkpoint passed it.
         let actions = of_sequence.chain(validate.unique.iter_mut().map(|rule| &mut rule.on_conflict));
         actions
-            .filter(|action| **action != BrokenRuleAction::DeadLetter)
+            .filter(|action| {
+                **action != BrokenRuleAction::DeadLetter && (**action != BrokenRuleAction::Invalid || halts)
+            })
             .for_each(|action| *action = BrokenRuleAction::Ignore);
     }
     pipeline

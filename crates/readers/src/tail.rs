@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use tailpost_config::pipeline::UnmaskedDeadLetter;
 use tailpost_config::{DeadLetterConfig, DeadLetterStorage, ErrorPolicy, OversizedDeadLetter, Pipeline};
 use tailpost_core::acks::Acks;
 use tailpost_core::position::Position;
@@ -83,6 +84,7 @@ pub async fn print_pending_events(
             .dead_letter
             .map_or(DeadLetterStorage::Topic(String::new()), |config| config.place),
         oversized: OversizedDeadLetter::Stub,
+        unmasked: UnmaskedDeadLetter::Store,
         notify: None,
     });
     let status = new_pipeline_status(&pipeline);

@@ -55,7 +55,7 @@ pub(crate) fn describe_timestamp_origin(pipeline: &Pipeline) -> String {
         .iter()
         .filter_map(|processor| processor.as_outbox()?.columns.timestamp.as_ref());
     let mut origins: Vec<String> = columns
-        .map(|column| format!("`{}` (columns.timestamp)", column.name))
+        .map(|column| format!("`{}` (columns.timestamp)", *column.name))
         .collect();
     origins.push("the commit time".to_owned());
     origins.join(", or ")

@@ -28,7 +28,9 @@ use super::parts::dead_letter_topic;
 use super::request_limit;
 use super::size::{RecordSizeChecker, single_record_batch_bytes};
 use super::topics::creation::{create_event_topic, topic_creation_error};
-use super::topics::dead_letters::{LargeEventLimits, limit_for_new_dead_letter_topic};
+use super::topics::dead_letters::{
+    LargeEventLimits, describe_compacted_dead_letter_topic, limit_for_new_dead_letter_topic,
+};
 use super::topics::limits::DEFAULT_LIMIT;
 use super::topics::risks::check_risky_topic_settings;
 
@@ -179,7 +181,14 @@ fn check_topics(
         let limit = limit.map(|bytes| format!(", records up to {} bytes", bytes.min(room(name))));
         let text = count_of(topic.partitions().len(), "partitions") + &limit.unwrap_or_default();
         findings.push(Finding::good(format!("topic {name}"), text));
-        findings.extend(check_risky_topic_settings(name, topic.into(), &settings));
+        if dead_letters == Some(name) && settings.has_cleanup_policy("compact") == Some(true) {
+            findings.push(Finding::bad(
+                format!("topic {name}"),
+                describe_compacted_dead_letter_topic(name),
+            ));
+        } else {
+            findings.extend(check_risky_topic_settings(name, topic.into(), &settings));
+        }
         findings.extend(check_sample_records(kafka, &samples, &settings));
         findings.extend(check_topic_replicas(admin, metadata, name));
     }

@@ -60,7 +60,8 @@ impl UpdatedPartitionKey {
         Ok(keys)
     }
 
-    pub(crate) fn warning(&self) -> Diagnosis {
+    pub(crate) fn describe(&self, is_permitted: bool) -> Diagnosis {
+        let permit = "if no UPDATE changes that column, set `on_update: skip` in the outbox processor";
         diagnosis!(
             "outbox {} is partitioned by `{}`. An UPDATE that moves a row to another partition is logged as an \
              INSERT, so its event is sent again",
@@ -71,6 +72,7 @@ impl UpdatedPartitionKey {
             "stop the poller and all other updates of that column, or list only the partition for new rows in \
              `outbox.tables`",
         )
+        .with_remedies((!is_permitted).then_some(permit))
     }
 }
 

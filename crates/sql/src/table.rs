@@ -142,7 +142,11 @@ impl TableDescription {
         let Some(id) = fields.id else { return Ok(()) };
         let remedy = "name the column in `columns.event_id`, or replay from the log, because without an id of their \
             own, the replayed events would get other ids";
-        let id = id.name().ok_or_else(|| TableError::DerivedIds {
+        let listed = id.written_names().into_iter().flat_map(|names| names.all());
+        let present = listed
+            .map(String::as_str)
+            .find(|name| find_column(&self.table, name).is_some());
+        let id = present.or(id.name()).ok_or_else(|| TableError::DerivedIds {
             table: self.name.to_string(),
         })?;
         // A name with a dot is a path into a JSON column.

@@ -53,6 +53,7 @@ impl SqlTypeName {
             ("bit", _) => SqlScalar::Bits {
                 length: self.size.unwrap_or(1).into(),
             },
+            ("oid", Postgres) => SqlScalar::ObjectId,
             ("year", _) => SqlScalar::Year,
             ("date", _) => SqlScalar::Date,
             ("time" | "time without time zone", Postgres) => SqlScalar::TimeOfDay { digits },

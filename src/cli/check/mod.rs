@@ -168,7 +168,13 @@ async fn collect_findings(
     let mismatch = pipeline.source.describe_outbox_processor_mismatch(&pipeline.processors);
     findings.extend(mismatch.map(|text| Finding::bad("processors", text)));
     let dry_run = Box::pin(SampleRowDryRun::run(pipeline, has_failed)).await;
-    findings.extend(dry_run.findings);
+    // The source has already reported the faults of whole tables that also stop their rows.
+    let is_repeat = |later: &Finding| {
+        let mut failures = findings.iter().filter(|finding| finding.verdict == FindingLevel::Bad);
+        failures.any(|earlier| later.diagnosis.line().ends_with(&earlier.diagnosis.line()))
+    };
+    let of_rows = Vec::from_iter(dry_run.findings.into_iter().filter(|finding| !is_repeat(finding)));
+    findings.extend(of_rows);
     sources::check_rows(pipeline, state_dir, beginning, &mut findings).await;
     sources::insert_db_user_into_advice(&pipeline.source, &mut findings).await;
     findings.extend(delivered::check_delivered_row_store(pipeline).await);

@@ -5,14 +5,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use tailpost_backfill::RowSampler;
 use tailpost_backfill::sample::{RowChoice, SampledRows, TableSample, WantedRows};
 use tailpost_clients::schema_registry::{RegistryError, SchemaRequest};
+use tailpost_config::column_names::is_expiry_name;
 use tailpost_config::pipeline::KeyRule;
 use tailpost_config::syntax::template::column_of_path;
 use tailpost_config::{ErrorPolicy, Pipeline, ProcessorConfig, SinkConfig, SinkPayloadSource};
 use tailpost_core::event::{ChangeEvent, SelectedAs};
 use tailpost_core::record::Record;
-use tailpost_core::report::diagnosis;
 use tailpost_core::report::finding::Finding;
 use tailpost_core::report::plural::count_of;
+use tailpost_core::report::{Diagnosis, diagnosis};
 use tailpost_core::row::{ColumnKind, Table};
 use tailpost_factories::sources;
 use tailpost_processors::{ProcessError, ProcessorChain};
@@ -55,7 +56,6 @@ struct ProcessedRows {
     errors: Vec<ProcessError>,
     /// Whether two records for one topic have the same id of their own.
     has_repeated_id: bool,
-    misquoted_fields: BTreeSet<String>,
 }
 
 impl SampleRowDryRun {
@@ -124,6 +124,10 @@ impl SampleRowDryRun {
         let rows = match &sample.rows {
             Ok(rows) if rows.count > 0 => rows,
             Ok(_) => {
+                let fault = ProcessorChain::new(pipeline).find_table_fault(&sample.blank_event);
+                if let Some(fault) = fault.filter(|_| sample.selection == SelectedAs::Outbox) {
+                    return self.findings.push(Finding::bad(subject, fault));
+                }
                 for single in pipeline.single_sink_pipelines() {
                     self.note_counted_outbox(&single, sample, &table, &[]);
                 }
@@ -137,14 +141,16 @@ impl SampleRowDryRun {
                     .push(Finding::warning(subject, diagnosis!("not tried: {reason}")));
             }
         };
-        for column in rows
-            .future_columns
-            .iter()
-            .filter(|_| sample.selection == SelectedAs::Outbox)
+        if sample.selection == SelectedAs::Outbox
+            && pipeline
+                .source
+                .outbox_fields()
+                .fields_for_table(&sample.table)
+                .layout
+                .is_none()
         {
-            let text = diagnosis!("`{column}` has times in the future, but tailpost sends each event at its commit")
-                .with_remedy("if that time should delay the event, write the row when it is due: see docs/operate/scheduled-events.md");
-            self.findings.push(Finding::warning(&subject, text));
+            self.findings
+                .extend(describe_unheeded_times(sample, rows).map(|text| Finding::warning(&subject, text)));
         }
         for single in pipeline.single_sink_pipelines() {
             let sink = single.sink.id().to_owned();
@@ -204,7 +210,6 @@ async fn dry_run_processors(
                 if !id.is_empty() && !id.contains(&event.position.to_string()) {
                     processed.has_repeated_id |= !ids.insert((record.topic.to_string(), id));
                 }
-                processed.misquoted_fields.extend(chain.take_misquoted_field_names());
                 processed.records.push(record);
             }
             ProcessedEvent::Skipped(_) => {}
@@ -218,11 +223,7 @@ impl ProcessedRows {
     /// Finds the signs of a wrong column in records that no processor has refused.
     fn find_mapping_mistakes(&self, pipeline: &Pipeline, subject: &str) -> Vec<Finding> {
         let outboxes = || pipeline.processors.iter().filter_map(ProcessorConfig::as_outbox);
-        let mut findings = Vec::from_iter(
-            self.misquoted_fields
-                .iter()
-                .map(|field| warn_of_misquoted_field(subject, field)),
-        );
+        let mut findings = Vec::new();
         if self.has_repeated_id {
             let text = diagnosis!("two events have the same id, so a target or a consumer drops one as a duplicate")
                 .with_remedy("name a unique column in `columns.event_id`, or `null` for ids from the log");
@@ -297,6 +298,29 @@ impl ProcessedRows {
     }
 }
 
+/// The columns that may have held events back or dropped them, when a poller sent the rows.
+fn describe_unheeded_times<'s>(sample: &'s TableSample, rows: &'s SampledRows) -> impl Iterator<Item = Diagnosis> + 's {
+    let ahead = rows.future_columns.iter().filter(|name| !is_expiry_name(name));
+    let ahead = ahead.map(|column| {
+        diagnosis!("`{column}` has times in the future, but tailpost sends each event at its commit").with_remedy(
+            "if that time should delay the event, name it in `columns.due_at`, set `time_zone` if it is a local time, and see \
+             docs/operate/scheduled-events.md",
+        )
+    });
+    let expiries = sample
+        .table
+        .columns
+        .iter()
+        .filter(|column| is_expiry_name(&column.name));
+    ahead.chain(expiries.map(|column| {
+        diagnosis!(
+            "tailpost also sends an event after its expiry in `{}`, for example after an outage",
+            column.name
+        )
+        .with_remedy("if late events do harm, send that time in a header, and let the consumers check it")
+    }))
+}
+
 /// The columns whose types do not suit their quotes in the sink's `payload_template`.
 fn find_misquoted_columns(sink: &SinkConfig, table: &Table) -> Vec<String> {
     let SinkPayloadSource::Template(template) = sink.payload_source() else {
@@ -334,9 +358,7 @@ fn looks_like_large_object_oid(value: &[u8]) -> bool {
 /// Compares the file with the columns of a table that is no outbox. The sources do that for the outboxes.
 fn check_non_outbox_table_config(pipeline: &Pipeline, sample: &TableSample, subject: &str) -> Vec<Finding> {
     let table = &sample.table;
-    let names = table.columns.iter().map(|column| column.name.as_str());
-    let lints = pipeline.source.outbox_fields().describe_lints_with_columns(names);
-    let mut findings = Vec::from_iter(lints.into_iter().map(|lint| Finding::warning(subject, lint)));
+    let mut findings = Vec::new();
     let mut taken = pipeline
         .processors
         .iter()
@@ -361,13 +383,14 @@ fn check_non_outbox_table_config(pipeline: &Pipeline, sample: &TableSample, subj
     }
     for single in pipeline.single_sink_pipelines() {
         let mut chain = ProcessorChain::new(&single);
-        let is_refused = chain.process(sample.blank_event.clone()).is_err();
-        for (id, effect, columns) in chain.take_unknown_columns() {
-            let meant = columns.into_iter().filter(|column| column.is_meant);
-            findings.extend(
-                meant.map(|column| Finding::warning(subject, diagnosis!("`{}` in `{id}`: {effect}", column.path))),
-            );
-        }
+        let is_refused = chain
+            .process(sample.blank_event.clone())
+            .is_err_and(|error| !error.is_fault_of_file());
+        findings.extend(
+            chain
+                .find_table_fault(&sample.blank_event)
+                .map(|fault| Finding::bad(subject, fault)),
+        );
         let destination = match &single.sink {
             SinkConfig::Http(http) => Some(&http.url),
             sink => sink.topic(),

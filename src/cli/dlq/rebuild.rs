@@ -7,12 +7,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tailpost_clients::schema_registry::{RegistryAnswer, SchemaFetcher, SchemaRequest};
-use tailpost_config::Pipeline;
+use tailpost_config::{Pipeline, SinkConfig};
 use tailpost_core::record::Record;
 use tailpost_core::report::{Diagnosis, Failure, diagnosis};
 use tailpost_core::status::PipelineStatus;
 use tailpost_processors::{
-    ProcessorChain, RestoredEvent, is_malformed_outbox_library_row, restore_for_replay, schema_fields_of_dead_letter,
+    ProcessorChain, RestoredEvent, is_malformed_outbox_library_row, resolve_stored_target, restore_for_replay,
+    schema_fields_of_dead_letter,
 };
 use tailpost_readers::schemas::{ProcessedEvent, process_to_end};
 use tailpost_source::layouts;
@@ -47,7 +48,7 @@ pub(super) async fn rebuild_record(
     options: RebuildOptions<'_>,
 ) -> Result<RebuildOutcome, Diagnosis> {
     let Some(stored) = letter.unprocessed_event().filter(|_| !options.as_is) else {
-        let mut outcome = reuse_stored_record(letter, options.to);
+        let mut outcome = reuse_stored_record(letter, &pipeline.sink, options.to);
         if let (RebuildOutcome::Record(record), false) = (&mut outcome, options.as_is) {
             record.encoded_from = schema_fields_of_dead_letter(letter, pipeline);
         }
@@ -105,14 +106,16 @@ pub(super) async fn rebuild_record(
     })
 }
 
-fn reuse_stored_record(letter: &StoredDeadLetter, to: Option<&str>) -> RebuildOutcome {
+fn reuse_stored_record(letter: &StoredDeadLetter, sink: &SinkConfig, to: Option<&str>) -> RebuildOutcome {
     match to.or(letter.target.as_deref()) {
         _ if letter.is_payload_omitted() => RebuildOutcome::LeftOut(
             "the dead letter is only a stub: the event's content was not stored. `tailpost replay` can \
                  send it while the log or the outbox has it; with `cleanup`, give --kept"
                 .into(),
         ),
-        Some(target) => RebuildOutcome::Record(Box::new(letter.to_original_record(Arc::from(target)))),
+        Some(target) => resolve_stored_target(target, sink).map_or_else(RebuildOutcome::LeftOut, |target| {
+            RebuildOutcome::Record(Box::new(letter.to_original_record(Arc::from(target))))
+        }),
         None => {
             RebuildOutcome::LeftOut("the target of the dead letter is not known; pass --to with a topic or URL".into())
         }
@@ -146,10 +149,14 @@ mod tests {
 
     #[test]
     fn a_dead_letter_without_content_or_target_yields_no_record_to_replay() {
-        let target = |headers: &[(&str, &str)], to| match reuse_stored_record(&letter(headers), to) {
-            RebuildOutcome::Record(record) => Ok(record.topic.to_string()),
-            RebuildOutcome::LeftOut(why) | RebuildOutcome::Invalid(why) => Err(why),
-        };
+        let file = "{apiVersion: tailpost/v1, kind: Pipeline, metadata: {name: p}, spec: {sinks: [{type: stdout, config: {id: s}}], \
+                    source: {type: postgres, config: {dsn: 'postgres://u@localhost/shop', tables: [public.t]}}}}";
+        let loaded = tailpost_config::load_text("p.yaml".as_ref(), file, &std::collections::BTreeMap::new()).unwrap();
+        let target =
+            |headers: &[(&str, &str)], to| match reuse_stored_record(&letter(headers), &loaded.pipeline.sink, to) {
+                RebuildOutcome::Record(record) => Ok(record.topic.to_string()),
+                RebuildOutcome::LeftOut(why) | RebuildOutcome::Invalid(why) => Err(why),
+            };
         let headers = [
             (names::REASON, "permanent_failure"),
             (names::TOPIC, "orders"),

@@ -413,7 +413,7 @@ impl<'a, 'p> DeadLetterReplayer<'a, 'p> {
             }
             RebuildOutcome::Record(record) if arguments.dry_run => {
                 self.counts.published += 1;
-                self.print_progress(format!("{id}\twould go to {}\n", record.topic))
+                self.print_progress(format!("{id}\twould go to {}\n", without_secrets(&record.topic)))
             }
             RebuildOutcome::Record(record) => {
                 self.add_to_group(sink, id, letter, *record).await;
@@ -543,7 +543,7 @@ impl<'a, 'p> DeadLetterReplayer<'a, 'p> {
         }
         self.counts.published += 1;
         self.list_delivered_row(sink, letter, &record);
-        self.print_progress(format!("{id}\tpublished to {}\n", record.topic))?;
+        self.print_progress(format!("{id}\tpublished to {}\n", without_secrets(&record.topic)))?;
         marked.map_err(|error| DlqError::Unmarked {
             id,
             source: Box::new(error),
@@ -680,6 +680,15 @@ fn replay_audit_entry(letter: &StoredDeadLetter, record: &Record, why: Option<Di
         time: SystemTime::now(),
         context: ParentSpan::from_record(record).map(|parent| parent.context),
     }
+}
+
+/// A URL's path and query may have a token, so only its server is shown.
+fn without_secrets(target: &str) -> &str {
+    let Some((_, rest)) = target.split_once("://") else {
+        return target;
+    };
+    let path = rest.find(['/', '?', '#']).map_or(0, |at| rest.len() - at);
+    &target[..target.len() - path]
 }
 
 /// `None` unless the dead letters are in a topic.

@@ -96,6 +96,10 @@ pub(super) fn plan_processor(
     Ok(plan)
 }
 
+fn has_null_samples(column: &FoundColumn) -> bool {
+    column.samples.contains(&None)
+}
+
 fn choose_table_layout(
     table: &FoundTable,
     arguments: &InitArguments,
@@ -217,6 +221,13 @@ impl ProcessorPlan {
         if let Some(key) = key {
             self.keys.set("key", key, ORDER);
         }
+        if mapping.table.has_documents && mapping.column(key_field).is_some_and(has_null_samples) {
+            self.keys.set(
+                "on_missing",
+                YamlNode::text("skip"),
+                "some documents have no key, and are sent without one",
+            );
+        }
         let mut columns = YamlMapping::default();
         let has_id = mapping.table.columns.iter().any(|column| column.name == Table::ID);
         for field in EventField::ALL {
@@ -280,6 +291,13 @@ impl ProcessorPlan {
             YamlNode::flag(true),
             "the value is the payload, without an envelope",
         );
+        if payload.is_some_and(has_null_samples) {
+            self.keys.set(
+                "tombstone_on_null",
+                YamlNode::flag(true),
+                "some rows have no payload, and give a null value",
+            );
+        }
         if payload.is_some_and(|column| {
             column.stored_as == StoredType::Json && column.all_samples_match(|value| value.starts_with(b"\"{"))
         }) {

@@ -1,13 +1,16 @@
 //! Plans the switch from the application's own poller: which present rows the first start sends, and the steps for that.
 
+use jiff::Timestamp;
 use tailpost_config::BackfillConfig;
+use tailpost_config::column_names::is_expiry_name;
 use tailpost_convert::yaml::YamlMapping;
+use tailpost_core::time::future::EASTMOST;
 use tailpost_learn::remarks::{Remarks, quoted_list};
 use tailpost_learn::waiting::{
     ConditionSearch, ConditionSyntax, SentMarks, describe_counts, describe_rows, find_creation_time,
 };
 use tailpost_source::contract::DatabaseDiscovery;
-use tailpost_source::discovery::{DiscoveredSourceSettings, FirstStart, FoundColumn, FoundTable};
+use tailpost_source::discovery::{DiscoveredSourceSettings, FirstStart, FoundColumn, FoundTable, StoredType};
 use tailpost_source::{SourceError, SqlDialect};
 
 use super::NONE;
@@ -121,7 +124,10 @@ impl PollerSwitch {
             ));
         } else {
             match search.choose_condition().await {
-                Some(waiting) => {
+                Some(mut waiting) => {
+                    if let Some(unexpired) = quote.as_ref().and_then(|quote| describe_unexpired_rows(unsent, quote)) {
+                        waiting.condition = format!("({}) AND {unexpired}", waiting.condition);
+                    }
                     let selected = database
                         .count_row_groups(table, status, None, &waiting.condition)
                         .await?;
@@ -187,6 +193,20 @@ impl PollerSwitch {
         }
         steps
     }
+}
+
+/// The SQL condition for the rows that have not expired yet; `None` if no column holds such a time. The time is fixed, because an
+/// interrupted backfill must find the same rows again.
+fn describe_unexpired_rows(unsent: &[&FoundColumn], quote: impl Fn(&str) -> String) -> Option<String> {
+    let column = unsent.iter().find(|column| is_expiry_name(&column.name))?;
+    let earliest = match column.stored_as {
+        StoredType::Instant => Timestamp::now(),
+        // The application's local time may be behind.
+        StoredType::LocalTime => Timestamp::now() - EASTMOST,
+        _ => return None,
+    };
+    let name = quote(&column.name);
+    Some(format!("({name} IS NULL OR {name} > '{}')", earliest.strftime("%F %T")))
 }
 
 fn warn_of_unknown_waiting_rows(marks: &SentMarks<'_>, table: &FoundTable, dialogue: &mut UserDialogue) {

@@ -4,8 +4,9 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use jiff::Timestamp;
+use tailpost_config::column_names::{is_due_time_name, is_expiry_name};
 use tailpost_config::pipeline::FieldForm;
-use tailpost_core::time::future::{DELAY_NAMES, SampledTimes, TimeColumnType, columns_with_future_times};
+use tailpost_core::time::future::{SampledTimes, TimeColumnType, columns_with_future_times};
 use tailpost_learn::field::{EventField, matches_any_ignoring_affixes, name_contains_any_part};
 use tailpost_learn::mapping::{ColumnMapping, has_structured_content};
 use tailpost_learn::remarks::quoted_list;
@@ -99,7 +100,8 @@ pub(super) fn add_table_warnings(table: &FoundTable, unsent: &[&FoundColumn], di
     if let Some(column) = &table.updated_partition_column {
         dialogue.add_warning(format!(
             "The table is partitioned by `{column}`. An UPDATE that moves a row to another partition sends its event \
-             again, so stop the poller and all other updates of that column as soon as tailpost runs."
+             again, so tailpost refuses to start. Stop the poller and all other updates of that column, and then set \
+             `on_update: skip` in the processor."
         ));
     }
     if !unsent.is_empty() {
@@ -153,17 +155,29 @@ pub(super) fn find_delay_columns<'t>(table: &'t FoundTable, unsent: &[&'t FoundC
     });
     let mut names = BTreeSet::from_iter(columns_with_future_times(&Vec::from_iter(times), Timestamp::now()));
     let unsent_names = unsent.iter().map(|column| column.name.as_str());
-    names.extend(unsent_names.filter(|name| name_contains_any_part(name, DELAY_NAMES)));
+    names.extend(unsent_names.filter(|name| is_due_time_name(name) || name_contains_any_part(name, "schedul delay")));
+    names.retain(|name| !is_expiry_name(name));
     names
 }
 
 fn warn_of_delays(table: &FoundTable, unsent: &[&FoundColumn], dialogue: &mut UserDialogue) {
     let names = find_delay_columns(table, unsent);
     if !names.is_empty() {
+        let effect = if names.iter().any(|name| is_due_time_name(name)) {
+            "An event that is due later becomes a dead letter."
+        } else {
+            "With such a column in `columns.due_at`, an event that is due later becomes a dead letter."
+        };
         dialogue.add_warning(format!(
-            "tailpost sends each event at its commit, and does not wait for {}, which can have future times. \
-             docs/operate/scheduled-events.md has a recipe.",
+            "tailpost does not wait for {}, which can have future times. {effect} docs/operate/scheduled-events.md has a recipe.",
             quoted_list(names)
+        ));
+    }
+    if let Some(column) = unsent.iter().find(|column| is_expiry_name(&column.name)) {
+        dialogue.add_warning(format!(
+            "tailpost also sends an event after its expiry in `{}`, for example after an outage. If late events do harm, send \
+             that time in a header, and let the consumers check it.",
+            column.name
         ));
     }
 }

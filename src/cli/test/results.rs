@@ -13,7 +13,7 @@ use tailpost_core::event::ChangeEvent;
 use tailpost_core::record::Record;
 use tailpost_core::report::{Diagnosis, Failure, diagnosis};
 use tailpost_core::skip::SkipReason;
-use tailpost_processors::{DeadLetterBuilder, ProcessError, ProcessorChain};
+use tailpost_processors::{DeadLetterBuilder, Notice, ProcessError, ProcessorChain};
 use tailpost_readers::schemas::{ProcessedEvent, process_to_end};
 
 use super::record_line::format_record;
@@ -103,12 +103,14 @@ pub(super) fn run_processors_on_batches(
         }
     }
     let mut warnings = Vec::new();
-    for (processor, text, columns) in chain.take_unknown_columns() {
-        let meant = columns.iter().filter(|column| column.is_meant);
-        warnings.extend(
-            meant.map(|column| diagnosis!("warning: {processor}: `{}` of {}: {text}", column.path, column.table)),
-        );
-    }
+    chain.drain_notices(|processor, notice| {
+        if let Notice::NoKey { outbox, field } = notice {
+            warnings.push(diagnosis!(
+                "warning: {processor}: {outbox}: {}",
+                Notice::describe_missing_key(&field)
+            ));
+        }
+    });
     TestRun { results, warnings }
 }
 

@@ -37,7 +37,7 @@ metadata: {name: <name>}
 spec:
   source: {type: <type>, config: {<source>, outbox: {tables: ['<schema>.*_outbox']}}}
   processors:
-    - {type: outbox, topic: '<topic>', raw_payload: true}
+    - {type: outbox, topic: '<topic>', raw_payload: true, tombstone_on_null: true}
   sinks:
     - {type: kafka, config: {id: k1, brokers: '<brokers>'}}
 ";

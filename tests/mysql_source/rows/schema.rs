@@ -179,7 +179,9 @@ fn a_renamed_table_is_selected_by_its_name_at_the_time_of_each_write(db: Db) {
     );
     let mut relay = bed.relay(OUTBOXES);
     relay.expect_error(".old` are skipped");
-    catch_up(&mut relay);
+    relay.start();
+    relay.wait_halted(&["was an outbox until it was renamed", "--accept-gap"]);
+    relay.run_once_with(&["--accept-gap"]);
     assert_eq!(bed.values(3), ["renamed", "swapped", "back"]);
 }
 

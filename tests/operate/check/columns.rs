@@ -29,8 +29,7 @@ fn a_missing_column_is_reported_with_the_key_that_names_it(db: Db) {
             0,
             "no column `x`",
         ),
-        (pipeline("key: aggregate_id"), 0, "write `${aggregate_id}`"),
-        (pipeline("key: eventtype"), 0, "write `${eventtype}`"),
+        (pipeline("key: eventtype"), 1, "write `${eventtype}`"),
         (
             sink(r#"payload_template: '{"a": ${payload}}'"#),
             0,
@@ -42,17 +41,17 @@ fn a_missing_column_is_reported_with_the_key_that_names_it(db: Db) {
         (after("{type: validate, require_fields: [x]}"), 1, "`require_fields`"),
         (
             after("{type: mask, rules: [{path: paylod.card, action: remove}]}"),
-            0,
-            "name `payload` in `rules`",
+            1,
+            "name `payload` in its `rules`",
         ),
     ] {
         bed.relay(&file).checked(code, &[text]);
     }
 }
 
-over_each!(an_unknown_column_in_the_topic_template_fails_check_but_only_warns_in_run:
+over_each!(an_unknown_column_in_the_topic_template_fails_check_and_halts_at_the_next_event:
     #[ignore] mysql, #[ignore] postgres, #[ignore] mariadb);
-fn an_unknown_column_in_the_topic_template_fails_check_but_only_warns_in_run(db: Db) {
+fn an_unknown_column_in_the_topic_template_fails_check_and_halts_at_the_next_event(db: Db) {
     let bed = Bed::new(db);
     bed.app().run("CREATE TABLE o (aggregate_id VARCHAR(9), payload TEXT)");
     let mut relay = bed.relay(&pipeline("topic: '${kind}', default_topic: rest"));
@@ -60,7 +59,7 @@ fn an_unknown_column_in_the_topic_template_fails_check_but_only_warns_in_run(db:
     relay.start_ready();
     assert!(relay.wait_log("no column `kind`").contains("WARN"));
     bed.app().run("INSERT INTO o VALUES ('1', '{}')");
-    relay.wait_published(1);
+    relay.wait_halted(&["no column `kind`", "on_missing: skip"]);
 }
 
 #[test]
@@ -71,8 +70,13 @@ fn an_outbox_table_configured_as_a_plain_table_fails_check_but_the_pipeline_stil
     let file = pipeline("").edit("outbox: {tables: [<schema>.o]}", "tables: [public.o]");
     let mut relay = bed.relay(&file);
     relay.checked(1, &["FAIL  processors: the source selects no outbox"]);
-    bed.relay(&file.edit("id: out", "id: out, topic: '${after.x}', key: '${y}'"))
-        .checked(1, &["FAIL  table public.o: has no column `x`", "`y` in `sink`"]);
+    for (keys, text) in [
+        ("topic: '${after.x}'", "FAIL  table public.o: has no column `x`"),
+        ("key: '${y}'", "has no column `y`, so its records have no key"),
+    ] {
+        bed.relay(&file.edit("id: out", &format!("id: out, {keys}")))
+            .checked(1, &[text, "\n2 failures, "]);
+    }
     relay.start_ready();
     relay.wait_log("the source selects no outbox");
 }
@@ -83,7 +87,7 @@ fn check_fails_for_a_large_object_payload_column_until_the_suggested_sql_is_run(
     let bed = Bed::new(Db::Postgres);
     bed.app().run(r#"CREATE TABLE "Event" (aggregate_id TEXT PRIMARY KEY, payload OID, created_at timestamptz DEFAULT now()); INSERT INTO "Event" VALUES ('1', lo_from_bytea(0, '[99]'))"#);
     let relay = bed.relay(&pipeline("").edit("<schema>.o", r#"public."Event""#));
-    let output = relay.checked(1, &["`payload` of type `oid`", "each value is only a number"]);
+    let output = relay.checked(1, &["`payload` of type `oid`", "\n1 failure, "]);
     run_printed_sql(&bed, &output, "FAIL");
     let ended = relay.command(&["check"], &["--show-values"]);
     assert!(ended.code == 0 && ended.stdout.contains("value   [99]"), "{ended:?}");
@@ -116,13 +120,9 @@ fn using_the_default_name_of_a_remapped_column_fails_check_in_a_mask_and_warns_i
     bed.app()
         .run("CREATE TABLE o (id INT PRIMARY KEY, kind TEXT, body JSON)");
     let file = pipeline("topic: '${event_type}', default_topic: rest, columns: {event_type: kind, payload: body}");
-    let first =
-        "processors: [{type: mask, rules: [{path: payload.card, action: remove}]}, {type: filter, ops: [insert]}, ";
+    let first = "processors: [{type: mask, rules: [{path: payload.card, action: remove}]}, ";
     let relay = bed.relay(&file.edit("processors: [", first));
-    relay.checked(1, &["name `body` in `rules`"]);
+    relay.checked(1, &["name `body` in its `rules`"]);
     let notes = relay.command(&["check"], &[]).stderr;
-    assert!(
-        notes.contains("write `${kind}`") && notes.contains("add `outboxes: true`"),
-        "{notes}"
-    );
+    assert!(notes.contains("write `${kind}`"), "{notes}");
 }

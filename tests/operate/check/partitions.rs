@@ -37,9 +37,9 @@ fn check_finds_moving_keys_in_the_topics_of_a_template_or_route_without_a_row() 
 }
 
 #[test]
-fn check_and_the_log_warn_of_an_outbox_whose_rows_move_between_partitions() {
-    const WARNING: &str = "moves a row to another partition";
-    for (key, inner_key, is_warned) in [
+fn an_outbox_whose_rows_move_between_partitions_is_refused_unless_permitted() {
+    const CAUSE: &str = "moves a row to another partition";
+    for (key, inner_key, is_refused) in [
         ("LIST ((shipped IS NULL))", "RANGE (id)", true),
         ("RANGE (created_at)", "LIST (status)", true),
         ("LIST (tenant)", "RANGE (created_at, published_at)", false),
@@ -52,10 +52,15 @@ fn check_and_the_log_warn_of_an_outbox_whose_rows_move_between_partitions() {
              CREATE TABLE leaf PARTITION OF part DEFAULT"
         ));
         let mut relay = bed.relay(&pipeline("topic: events"));
-        assert_eq!(relay.checked(0, &[]).contains(WARNING), is_warned, "{key}");
-        if is_warned {
+        assert_eq!(
+            relay.checked(is_refused.into(), &[]).contains(CAUSE),
+            is_refused,
+            "{key}"
+        );
+        if is_refused {
             relay.start();
-            relay.wait_log(WARNING);
+            relay.wait_halted(&[CAUSE, "on_update"]);
+            bed.relay(&pipeline("topic: events, on_update: skip")).start_ready();
         }
     }
 }

@@ -15,7 +15,7 @@ fn the_existing_rows_setting_decides_whether_a_table_added_to_the_config_is_back
         let bed = kept_rows::bed(db);
         bed.create_like("other", "events");
         kept_rows::insert(&mut bed.app(), 0..20);
-        let pipeline = kept_rows::pipeline(&bed, "latest", key)
+        let pipeline = kept_rows::pipeline(&bed, kept_rows::start_at_the_end(db), key)
             + if db == Db::Postgres {
                 "  replay: {keep: 1h}\n"
             } else {
@@ -72,7 +72,7 @@ fn the_existing_rows_setting_applies_after_a_user_confirms_a_switch_to_another_t
         let bed = kept_rows::bed(db);
         bed.create_like("other", "events");
         kept_rows::insert(&mut bed.app(), 0..3);
-        let pipeline = kept_rows::pipeline(&bed, "latest", key);
+        let pipeline = kept_rows::pipeline(&bed, kept_rows::start_at_the_end(db), key);
         let mut relay = bed.relay(&pipeline.edit("<schema>.events", "<schema>.other"));
         relay.run_once();
         relay.rewrite(&bed.fill(&pipeline));

@@ -106,7 +106,7 @@ over_each!(a_replay_fails_as_incomplete_if_the_configured_tables_changed_within_
 fn a_replay_fails_as_incomplete_if_the_configured_tables_changed_within_its_time_range(db: Db) {
     let bed = kept_rows::bed(db);
     bed.create_like("other", "events");
-    let pipeline = kept_rows::pipeline(&bed, "latest", "existing_rows: skip");
+    let pipeline = kept_rows::pipeline(&bed, kept_rows::start_at_the_end(db), "existing_rows: skip");
     let with_tables = |tables| bed.fill(&pipeline.edit("<schema>.events", tables));
     let mut relay = bed.relay(&with_tables("<schema>.other"));
     relay.run_once();

@@ -188,7 +188,7 @@ fn failed_events_are_dead_lettered_with_their_reason_and_later_events_arrive(db:
         assert!(letter.error.contains(error), "{}", letter.error);
         assert_eq!(
             letter.target.as_deref(),
-            Some(format!("{}/in/placed", target.url()).as_str())
+            Some(format!("template:{}?event_type=placed", target.url()).as_str())
         );
         assert_eq!(
             (letter.event_type.as_deref(), letter.aggregate_type.as_deref()),

@@ -58,6 +58,11 @@ pub fn with_table(bed: Bed) -> Bed {
 /// The `start` for [`pipeline`] that skips the events so far.
 pub const FROM_NOW: &str = "from now";
 
+/// Like [`FROM_NOW`], but it leaves `existing_rows` to the test.
+pub fn start_at_the_end(db: Db) -> &'static str {
+    if db == Db::Postgres { "latest" } else { FROM_NOW }
+}
+
 /// The pipeline for the table `events`. `start` replaces the bed's own start unless it is empty, and `more` is added to
 /// `spec`.
 pub fn pipeline(bed: &Bed, start: &str, more: &str) -> String {

@@ -167,6 +167,10 @@ pub(crate) fn is_text(value: &NodeValue) -> bool {
     matches!(value, NodeValue::Text(_))
 }
 
+pub(crate) fn is_list(value: &NodeValue) -> bool {
+    matches!(value, NodeValue::List(_))
+}
+
 pub(crate) fn is_mapping(value: &NodeValue) -> bool {
     matches!(value, NodeValue::Mapping(_))
 }

@@ -1,6 +1,7 @@
 //! Finds likely mistakes in the templates of a pipeline file, and corrects their text.
 //!
-//! Nearly any text is a valid template, so a lint is only a warning. The rules get the names of the known fields: first
+//! Nearly any text is a valid template, so a lint is only a warning, unless the text names a known field or gives broken
+//! JSON. The rules get the names of the known fields: first
 //! those from the file, and later a table's columns. They work on the text as written, which has no variable's value.
 
 mod json;
@@ -10,6 +11,7 @@ pub(crate) mod yaml;
 use tailpost_core::report::{Diagnosis, diagnosis};
 
 use super::error::FileProblem;
+use super::syntax::placeholder::{TextSegment, split_into_segments};
 use super::syntax::template::is_change_metadata;
 
 /// The standard fields whose names nobody would choose as a constant.
@@ -91,6 +93,34 @@ impl WrittenTemplate {
     pub(crate) fn describe_lint(&self, columns: &[&str]) -> Option<Diagnosis> {
         let (cause, remedy) = self.find_cause_and_remedy(columns, false)?;
         Some(diagnosis!("{cause}").with_remedy(remedy))
+    }
+
+    /// The lint if it is certain enough to stop the pipeline. A topic such as `status` may equal a column by chance.
+    pub(crate) fn describe_fault(&self, columns: &[&str]) -> Option<Diagnosis> {
+        const PERMIT: &str = "to send this very text, put it into a variable, and write `${env:NAME}`";
+        let lint = self.describe_lint(columns)?;
+        let context = LintContext {
+            usage: self.usage(),
+            columns,
+            is_refused: false,
+        };
+        if context.usage == TemplateUse::Payload && json::is_meant_as_json(&self.text) && json::is_broken(&self.text) {
+            return Some(lint);
+        }
+        let (corrected, _) = placeholders::correct_placeholders(&self.text, context);
+        let is_unread_field = |segment: &TextSegment<'_>| {
+            let TextSegment::Placeholder(placeholder) = segment else {
+                return false;
+            };
+            let name = placeholder.rsplit(':').next().unwrap_or_default();
+            let is_marked = ["$", "{", "{ ", "("]
+                .iter()
+                .any(|mark| self.text.contains(&format!("{mark}{name}")));
+            let is_meant = is_marked || context.usage == TemplateUse::Key || DISTINCT_FIELDS.contains(&name);
+            is_meant && context.is_field(name) && !self.text.contains(&format!("${{{placeholder}}}"))
+        };
+        let segments = split_into_segments(&corrected).ok()?;
+        segments.iter().any(is_unread_field).then(|| lint.with_remedy(PERMIT))
     }
 
     /// Adds the corrected text to the problem for which this template was refused.

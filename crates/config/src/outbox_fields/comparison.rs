@@ -1,12 +1,15 @@
-//! Compares the fields that a pipeline file reads with the columns of an outbox table.
+//! Compares the fields that a pipeline file reads with the columns of a table.
+//!
+//! `check` and a start ask about the tables in the catalog, and the processors ask about the table of each event.
 
+use tailpost_core::event::SelectedAs;
 use tailpost_core::report::{Diagnosis, diagnosis};
-use tailpost_core::row::NameCase;
+use tailpost_core::row::{DeclaredType, NameCase, SqlScalar, Table};
 
 use super::referenced::{FieldPurpose, ReferencedField};
 use super::{OutboxFields, ProcessorFields};
 use crate::error::suggest::closest_match;
-use crate::pipeline::{TableLayout, column_names_match_loosely};
+use crate::pipeline::{OutboxColumns, TableLayout, column_names_match_loosely};
 use crate::syntax::pattern::OutboxPattern;
 use crate::syntax::template::ROW_ORIGIN_FIELDS;
 
@@ -46,6 +49,25 @@ pub struct UnsuitableColumn {
     pub severity: Severity,
 }
 
+impl UnsuitableColumn {
+    /// A column of PostgreSQL's type `oid`.
+    pub fn large_object(schema: &str, table: &str, name: &str) -> Self {
+        let [schema, table, column] = [schema, table, name].map(|name| format!("\"{}\"", name.replace('"', "\"\"")));
+        Self {
+            name: name.to_owned(),
+            severity: Severity::FailsCheck,
+            description: diagnosis!(
+                "of type `oid`, so a record gets the number of a large object instead of its content"
+            )
+            .with_remedy("for the rows that are in the log already, see docs/operate/change-the-outbox.md#a-new-type")
+            .with_remedy(format!(
+                "let the application write text or bytes (in Hibernate, remove @Lob), and for text run ALTER TABLE \
+                     {schema}.{table} ALTER COLUMN {column} TYPE text USING convert_from(lo_get({column}), 'UTF8')"
+            )),
+        }
+    }
+}
+
 /// A difference between the pipeline file and an outbox table.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ColumnProblem {
@@ -56,68 +78,132 @@ pub struct ColumnProblem {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Severity {
     Warning,
-    /// `tailpost check` fails. A running pipeline only warns, and its error policies decide about each event.
+    /// `tailpost check` fails, and the table's next event halts the pipeline, whatever the error policies say.
     FailsCheck,
-    /// A running pipeline is not ready either, because records lose their order without any error.
+    /// A running pipeline is not ready either, even before that event.
     NotReady,
     /// A pipeline does not start either, because events are lost without any error.
     RefusesStart,
 }
 
 impl OutboxFields {
+    /// The reason why no event with these columns may be sent; `None` if they suit the pipeline file.
+    pub fn find_table_fault(&self, table: &Table, selection: SelectedAs) -> Option<Diagnosis> {
+        let columns = Vec::from_iter(table.columns.iter().map(|column| column.name.clone()));
+        let object_ids = table
+            .columns
+            .iter()
+            .filter(|column| column.declared == DeclaredType::Scalar(SqlScalar::ObjectId));
+        let described = OutboxTable {
+            unsuitable: &Vec::from_iter(
+                object_ids.map(|column| UnsuitableColumn::large_object(&table.schema, &table.name, &column.name)),
+            ),
+            ..OutboxTable::with_columns(table.name_case, &table.schema, &table.name, &columns)
+        };
+        self.note_columns(described, selection);
+        let problems = match selection {
+            SelectedAs::Outbox => self.column_problems(described),
+            SelectedAs::Table => self.captured_table_problems(described),
+        };
+        let fault = problems
+            .into_iter()
+            .find(|problem| problem.severity > Severity::Warning)?;
+        Some(fault.text)
+    }
+
     /// Compares the table with the first outbox processor that takes it, and with the other processors and the sinks.
     pub fn column_problems(&self, table: OutboxTable<'_>) -> Vec<ColumnProblem> {
         let Some(processor) = self.processor_for_table(table.name_case, table.schema, table.name) else {
-            let text = diagnosis!("is taken by no outbox processor, so its events are unroutable")
-                .with_remedy("add it to `tables` of an outbox processor");
+            let text = diagnosis!("is taken by no outbox processor, so its events have no destination")
+                .with_remedy("add it to `tables` of an outbox processor, or remove it from the source");
             // A file without any outbox processor gets a note when it is read.
             return Vec::from_iter(
                 (!self.processors.is_empty()).then(|| table.build_column_problem(Severity::FailsCheck, text)),
             );
         };
-        let matches =
-            |pattern: &OutboxPattern| pattern.matches_table_with_case(table.name_case, table.schema, table.name);
         let inspected = self
             .inspected
             .iter()
-            .filter(|inspected| inspected.tables.is_empty() || inspected.tables.iter().any(matches));
+            .filter(|inspected| table.is_matched_by(&inspected.tables));
         let further: Vec<_> = inspected
             .flat_map(|inspected| &inspected.fields)
             .chain(&processor.delivery_fields)
             .collect();
         let mut problems = processor.unsuitable_column_problems(table);
-        let Some(layout) = processor.layout else {
-            problems.extend(processor.missing_column_problems(table, &further));
-            let lints = self.describe_lints_with_columns(table.columns.iter().map(String::as_str));
-            problems.extend(
-                lints
-                    .into_iter()
-                    .map(|lint| table.build_column_problem(Severity::Warning, lint)),
-            );
-            return problems;
+        let unpacked = processor.unpacked_fields();
+        let fields = match processor.layout {
+            Some(layout) => {
+                problems.extend(table.layout_problems(layout));
+                OutboxTable {
+                    columns: &unpacked,
+                    unlogged: &[],
+                    ..table
+                }
+            }
+            None => table,
         };
-        let required = layout.required_columns().iter();
-        for name in required.filter(|name| {
-            !table
-                .columns
-                .iter()
-                .any(|column| column_names_match_loosely(column, name))
-        }) {
-            let text = format!(
-                "has no column `{name}`, expected the table of `layout: {}`: correct the layout or the table's name",
-                layout.name()
-            );
-            problems.push(table.build_column_problem(Severity::NotReady, text));
-        }
-        let specific = processor.layout_options.layout_specific_fields(layout);
-        let unpacked = [&TableLayout::FIELDS[..], specific, &[TableLayout::SCHEDULED]].concat();
-        let unpacked = OutboxTable {
-            columns: &Vec::from_iter(unpacked.into_iter().map(str::to_owned)),
-            unlogged: &[],
-            ..table
-        };
-        problems.extend(processor.missing_column_problems(unpacked, &further));
+        problems.extend(processor.missing_column_problems(fields, &further));
+        let of_file = self
+            .rule_faults(fields, Some(processor))
+            .into_iter()
+            .map(|text| (Severity::FailsCheck, text));
+        let of_file = of_file.chain(
+            self.lints_with_columns(fields)
+                .into_iter()
+                .filter(|_| processor.layout.is_none()),
+        );
+        problems.extend(of_file.map(|(severity, text)| table.build_column_problem(severity, text)));
         problems
+    }
+
+    /// Like [`Self::column_problems`], for a table that is no outbox.
+    pub fn captured_table_problems(&self, table: OutboxTable<'_>) -> Vec<ColumnProblem> {
+        let lacking = self
+            .keys_of_changes
+            .iter()
+            .filter(|field| !table.is_field_in_replication_log(field));
+        let of_keys = lacking.map(
+            |ReferencedField {
+                 name, setting, section, ..
+             }| {
+                diagnosis!("has no column `{name}`, so its records have no key and no order").with_remedy(format!(
+                    "correct `{setting}` of {section}, or remove it to use each table's primary key"
+                ))
+            },
+        );
+        let faults = self
+            .rule_faults(table, None)
+            .into_iter()
+            .chain(of_keys)
+            .map(|text| (Severity::FailsCheck, text));
+        let problems = faults
+            .chain(self.lints_with_columns(table))
+            .map(|(severity, text)| ColumnProblem {
+                text: diagnosis!("table `{}.{}` {text}", table.schema, table.name),
+                severity,
+            });
+        problems.collect()
+    }
+
+    /// The lints of templates that only a table's columns show. Each text follows the table's name.
+    fn lints_with_columns(&self, table: OutboxTable<'_>) -> Vec<(Severity, Diagnosis)> {
+        let named = self.field_names();
+        let all = Vec::from_iter(table.columns.iter().map(String::as_str).chain(named.iter().copied()));
+        let unsuspected = self
+            .templates
+            .iter()
+            .filter(|template| template.describe_lint(&named).is_none());
+        let lints = unsuspected.filter_map(|template| {
+            let (severity, lint) = match template.describe_fault(&all) {
+                Some(fault) => (Severity::FailsCheck, fault),
+                None => (Severity::Warning, template.describe_lint(&all)?),
+            };
+            Some((
+                severity,
+                diagnosis!("has a column that `{}` names but does not read: {lint}", template.path),
+            ))
+        });
+        lints.collect()
     }
 }
 
@@ -129,7 +215,38 @@ impl OutboxTable<'_> {
         }
     }
 
-    fn is_field_in_replication_log(&self, field: &ReferencedField) -> bool {
+    /// Whether a processor with these `tables` applies.
+    pub(super) fn is_matched_by(&self, patterns: &[OutboxPattern]) -> bool {
+        patterns.is_empty() || patterns.iter().any(|pattern| self.matches(pattern))
+    }
+
+    pub(super) fn matches(&self, pattern: &OutboxPattern) -> bool {
+        pattern.matches_table_with_case(self.name_case, self.schema, self.name)
+    }
+
+    /// The table of an event has no such problems once its row is unpacked.
+    fn layout_problems(&self, layout: TableLayout) -> Vec<ColumnProblem> {
+        let has = |name: &&str| {
+            self.columns
+                .iter()
+                .any(|column| column_names_match_loosely(column, name))
+        };
+        let is_unpacked = TableLayout::FIELDS.iter().all(has);
+        let lacking = layout
+            .required_columns()
+            .iter()
+            .filter(|name| !is_unpacked && !has(name));
+        let problems = lacking.map(|name| {
+            let text = format!(
+                "has no column `{name}`, expected the table of `layout: {}`: correct the layout or the table's name",
+                layout.name()
+            );
+            self.build_column_problem(Severity::NotReady, text)
+        });
+        problems.collect()
+    }
+
+    pub(super) fn is_field_in_replication_log(&self, field: &ReferencedField) -> bool {
         self.columns
             .iter()
             .any(|column| field.reads_column(column) && !self.unlogged.contains(column))
@@ -137,6 +254,19 @@ impl OutboxTable<'_> {
 }
 
 impl ProcessorFields {
+    /// The fields of an event after its layout has unpacked it; empty without a layout.
+    pub(super) fn unpacked_fields(&self) -> Vec<String> {
+        let fields = self.layout.into_iter().flat_map(|layout| {
+            [
+                &TableLayout::FIELDS[..],
+                self.layout_options.layout_specific_fields(layout),
+                &[TableLayout::SCHEDULED],
+            ]
+            .concat()
+        });
+        fields.map(str::to_owned).collect()
+    }
+
     fn unsuitable_column_problems(&self, table: OutboxTable<'_>) -> Vec<ColumnProblem> {
         let problems = table.unsuitable.iter().filter_map(|column| {
             let severity = match self.layout {
@@ -191,17 +321,6 @@ impl ProcessorFields {
             return None;
         }
         let name = &field.name;
-        let standard = format!("columns.{name}");
-        let renamed = self
-            .fields
-            .iter()
-            .find(|own| own.setting == standard && table.is_field_in_replication_log(own));
-        if let (Some(renamed), "rules" | "where") = (renamed, field.setting.as_str()) {
-            let text = diagnosis!("has no column `{name}`, and masks and filters do not follow `columns`").with_remedy(
-                format!("name `{}` in `{}` of {}", renamed.name, field.setting, field.section),
-            );
-            return Some(table.build_column_problem(Severity::FailsCheck, text));
-        }
         let is_unlogged = table.unlogged.iter().any(|column| field.reads_column(column));
         // A standard field is corrected in `columns`, wherever the outbox processor or a sink uses it.
         let in_columns = self
@@ -238,9 +357,10 @@ impl ProcessorFields {
                 Severity::FailsCheck,
                 format!(", which `{}` requires of each event", field.setting),
             ),
+            FieldPurpose::Named => (Severity::FailsCheck, format!(", which `{}` names", field.setting)),
             FieldPurpose::Optional if is_meant => (Severity::Warning, String::new()),
             FieldPurpose::Unsent if !field.is_default => (Severity::Warning, String::new()),
-            FieldPurpose::Optional | FieldPurpose::Unsent => return None,
+            FieldPurpose::Optional | FieldPurpose::Unsent | FieldPurpose::Rule => return None,
         };
         let found = match (is_unlogged, self.layout) {
             (true, _) => format!(
@@ -267,12 +387,36 @@ impl ProcessorFields {
         } else {
             ""
         };
-        Some(
-            table.build_column_problem(
-                severity,
-                diagnosis!("{found}{effect}")
-                    .with_remedy(format!("{publish}name {column} in `{setting}` of {section}{condition}")),
-            ),
-        )
+        let text = diagnosis!("{found}{effect}")
+            .with_remedy(format!("{publish}name {column} in `{setting}` of {section}{condition}"));
+        let others = other_remedies(field, setting)
+            .into_iter()
+            .filter(|_| severity > Severity::Warning);
+        Some(table.build_column_problem(severity, text.with_remedies(others)))
     }
+}
+
+/// The way through a rename, and the setting that permits a missing column. `setting` is where its name is corrected.
+fn other_remedies(field: &ReferencedField, setting: &str) -> Vec<String> {
+    let rename = (setting.starts_with("columns.") && !field.is_default).then(|| {
+        format!(
+            "if the column was renamed, list both names there, as in `[NEW, {}]`",
+            field.name
+        )
+    });
+    let permit = match (field.purpose, field.setting.as_str()) {
+        (FieldPurpose::Key, "key" | "columns.aggregate_id") => {
+            Some("to send records without a key, set `key: null`, and name no such column")
+        }
+        (FieldPurpose::Named, "columns.event_id") => Some("to take the ids from the log's positions, set it to `null`"),
+        (FieldPurpose::Named, "columns.partition" | "idempotency_key") => {
+            Some("to do without the column, set `on_missing: skip`")
+        }
+        (FieldPurpose::Named, _) => Some("to do without the column, remove that setting"),
+        (FieldPurpose::Destination, "topic" | "route.by") if field.name != OutboxColumns::TOPIC => {
+            Some("to send the table's events to `default_topic`, set that and `on_missing: skip`")
+        }
+        _ => None,
+    };
+    rename.into_iter().chain(permit.map(str::to_owned)).collect()
 }

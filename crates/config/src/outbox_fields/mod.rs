@@ -2,19 +2,22 @@
 
 mod comparison;
 mod referenced;
+mod rule_columns;
 mod unique_indexes;
 
+use std::sync::Arc;
+
 pub use comparison::{ColumnProblem, OutboxTable, Severity, UnsuitableColumn};
-use tailpost_core::report::{Diagnosis, diagnosis};
 use tailpost_core::row::{NameCase, Table};
 use tailpost_core::time::time_format::TimeFormat;
 pub use unique_indexes::UniqueIndex;
 
 use self::referenced::{InspectedFields, ReferencedField};
+use self::rule_columns::RuleColumns;
 use super::lints::WrittenTemplate;
 use super::pipeline::{
-    AuditConfig, CleanupConfig, EventIdField, MarksConfig, ProcessorConfig, SinkConfig, SourceConfig, TableLayout,
-    column_names_match_loosely,
+    AuditConfig, CleanupConfig, EventIdField, FieldNames, MarksConfig, Pipeline, ProcessorConfig, SinkConfig,
+    SourceConfig, TableLayout, column_names_match_loosely, find_column,
 };
 use super::syntax::pattern::OutboxPattern;
 
@@ -23,6 +26,8 @@ use super::syntax::pattern::OutboxPattern;
 pub struct OutboxFields {
     processors: Vec<ProcessorFields>,
     inspected: Vec<InspectedFields>,
+    rules: RuleColumns,
+    keys_of_changes: Vec<ReferencedField>,
     marks: Option<MarksConfig>,
     cleanup: Option<CleanupConfig>,
     has_masks: bool,
@@ -35,12 +40,13 @@ struct ProcessorFields {
     fields: Vec<ReferencedField>,
     /// The fields of the topic rule, of the sinks and of the audit log.
     delivery_fields: Vec<ReferencedField>,
-    ordering_key: Option<String>,
+    ordering_key: Option<FieldNames>,
+    aggregate: FieldNames,
     layout: Option<TableLayout>,
     layout_options: LayoutOptions,
     id: EventIdField,
     permits_unique_indexes: bool,
-    time_column: Option<String>,
+    time_column: Option<FieldNames>,
     time_form: TimeFormat,
 }
 
@@ -90,13 +96,15 @@ impl OutboxFields {
         (marks, cleanup): (Option<&MarksConfig>, Option<&CleanupConfig>),
         audit: Option<&AuditConfig>,
         templates: Vec<WrittenTemplate>,
+        is_deltaforge_file: bool,
     ) -> Self {
         let sinks: Vec<&SinkConfig> = sinks.collect();
         let outboxes = processors.iter().filter_map(ProcessorConfig::as_outbox);
         let fields = outboxes.map(|outbox| ProcessorFields {
             tables: outbox.tables.clone(),
             fields: referenced::fields_needed_for_record(outbox, &sinks),
-            delivery_fields: referenced::fields_needed_for_delivery(outbox, source, &sinks, audit),
+            delivery_fields: referenced::fields_needed_for_delivery(outbox, source, &sinks, audit, is_deltaforge_file),
+            aggregate: outbox.columns.aggregate_id.clone(),
             ordering_key: referenced::field_that_separates_orders(outbox, &sinks),
             layout: outbox.layout,
             layout_options: LayoutOptions {
@@ -107,7 +115,7 @@ impl OutboxFields {
             id: outbox.columns.event_id.clone(),
             permits_unique_indexes: outbox.permits_unique_indexes,
             time_column: match outbox.layout {
-                Some(layout) => layout.time_column().map(str::to_owned),
+                Some(layout) => layout.time_column().map(FieldNames::from),
                 None => outbox.columns.timestamp.as_ref().map(|column| column.name.clone()),
             },
         });
@@ -117,6 +125,11 @@ impl OutboxFields {
                 .iter()
                 .filter_map(|processor| referenced::fields_read_by_processor(processor, source))
                 .collect(),
+            rules: RuleColumns::new(source, processors),
+            keys_of_changes: sinks
+                .iter()
+                .flat_map(|sink| referenced::keys_of_changes(sink))
+                .collect(),
             marks: marks.cloned(),
             cleanup: cleanup.cloned(),
             templates,
@@ -124,6 +137,29 @@ impl OutboxFields {
                 .iter()
                 .any(|processor| matches!(processor, ProcessorConfig::Mask(_))),
         }
+    }
+
+    /// The fields for the leading sink of a pipeline that a command may have changed. They share the source's notes about
+    /// its tables.
+    pub fn for_leading_sink(pipeline: &Pipeline) -> Self {
+        let of_source = pipeline.source.outbox_fields();
+        let mut fields = Self::new(
+            &pipeline.source,
+            &pipeline.processors,
+            std::iter::once(&pipeline.sink),
+            (None, None),
+            pipeline.audit.as_ref(),
+            of_source.templates.clone(),
+            pipeline.is_deltaforge_file,
+        );
+        fields.rules.seen = Arc::clone(&of_source.rules.seen);
+        fields
+    }
+
+    /// Whether the file says how an UPDATE of this outbox is meant.
+    pub fn permits_updates(&self, case: NameCase, schema: &str, name: &str) -> bool {
+        self.processor_for_table(case, schema, name)
+            .is_some_and(|processor| processor.permits_unique_indexes)
     }
 
     /// The fields that the pipeline file names. A name with a colon is left out, because it may be a misspelt prefix.
@@ -137,24 +173,6 @@ impl OutboxFields {
             .map(|field| field.name.as_str())
             .filter(|name| !name.contains(':'))
             .collect()
-    }
-
-    /// The lints of templates that only a table's columns show. Each text follows the table's name.
-    pub fn describe_lints_with_columns<'c>(&'c self, columns: impl Iterator<Item = &'c str>) -> Vec<Diagnosis> {
-        let named = self.field_names();
-        let all = Vec::from_iter(columns.chain(named.iter().copied()));
-        let unsuspected = self
-            .templates
-            .iter()
-            .filter(|template| template.describe_lint(&named).is_none());
-        let lints = unsuspected.filter_map(|template| {
-            let lint = template.describe_lint(&all)?;
-            Some(diagnosis!(
-                "has a column that `{}` names but does not read: {lint}",
-                template.path
-            ))
-        });
-        lints.collect()
     }
 
     /// The first outbox processor that handles the table.
@@ -182,7 +200,8 @@ impl OutboxFields {
     pub fn fields_for_table(&self, table: &Table) -> TableFields<'_> {
         let processor = self.processor_for_table(table.name_case, &table.schema, &table.name);
         let own_time = processor
-            .and_then(|processor| processor.time_column.as_deref())
+            .and_then(|processor| processor.time_column.as_ref())
+            .map(|names| name_in_table(names, table))
             .unwrap_or(Table::CREATED_AT);
         let mut time_form = processor
             .map(|processor| processor.time_form.clone())
@@ -194,10 +213,6 @@ impl OutboxFields {
         time_form.unit = cleanup
             .and_then(|cleanup| cleanup.unit)
             .or(time_form.unit.filter(|_| time_column == own_time));
-        let mut plain_fields = processor
-            .iter()
-            .filter(|processor| processor.layout.is_none())
-            .flat_map(|processor| &processor.fields);
         TableFields {
             layout: processor.and_then(|processor| processor.layout),
             layout_options: processor
@@ -208,10 +223,10 @@ impl OutboxFields {
             time_column,
             time_form,
             event_time_column: own_time,
-            ordering_key: processor.and_then(|processor| processor.ordering_key.as_deref()),
-            aggregate: plain_fields
-                .find(|field| field.setting == "columns.aggregate_id")
-                .map(|field| field.name.as_str()),
+            ordering_key: processor.and_then(|processor| Some(name_in_table(processor.ordering_key.as_ref()?, table))),
+            aggregate: processor
+                .filter(|processor| processor.layout.is_none())
+                .map(|processor| name_in_table(&processor.aggregate, table)),
         }
     }
 
@@ -281,4 +296,12 @@ impl OutboxFields {
             _ => true,
         }
     }
+}
+
+/// The first of the names that the table has, or else the very first.
+fn name_in_table<'n>(names: &'n FieldNames, table: &Table) -> &'n str {
+    let present = names
+        .all()
+        .find(|name| names.is_list() && find_column(table, name).is_some());
+    present.unwrap_or(names)
 }

@@ -1,11 +1,12 @@
 //! Lists the fields that a pipeline file reads from an outbox event, and what each is needed for.
 
+use tailpost_core::row::Table;
+
 use crate::pipeline::{
-    AdditionalHeader, AuditConfig, EncodingConfig, FieldTest, IdempotencyKey, KeyRule, OnMissing, OrderingConfig,
-    OutboxColumns, OutboxConfig, ProcessorConfig, QueueTarget, RetryColumns, SinkConfig, SinkPayloadSource,
-    SourceConfig, TopicRule, ValidateConfig,
+    AdditionalHeader, AuditConfig, DueField, EncodingConfig, EventIdField, FieldNames, FieldTest, IdempotencyKey,
+    KeyRule, OnMissing, OrderingConfig, OutboxColumns, OutboxConfig, ProcessorConfig, QueueTarget, RetryColumns,
+    SinkConfig, SinkPayloadSource, SourceConfig, TopicRule, ValidateConfig,
 };
-use crate::syntax::path::PathStep;
 use crate::syntax::pattern::OutboxPattern;
 use crate::syntax::template::{ROW_ORIGIN_FIELDS, Template, column_of_path, is_change_metadata};
 
@@ -34,6 +35,10 @@ pub(super) enum FieldPurpose {
     Destination,
     /// An event without the field is invalid.
     Required,
+    /// The file names the field for a part of the record, which would be wrong without it.
+    Named,
+    /// A filter tests the field, or a mask hides it. `rule_columns` judges its absence.
+    Rule,
     /// An event without the field still becomes a record.
     Optional,
 }
@@ -61,6 +66,13 @@ impl ReferencedField {
             is_default: false,
             purpose,
             alternatives: Vec::new(),
+        }
+    }
+
+    fn of_outbox(setting: &str, names: &FieldNames, purpose: FieldPurpose) -> Self {
+        Self {
+            alternatives: names.all().skip(1).cloned().collect(),
+            ..Self::new(OUTBOX_PROCESSOR, setting, names, purpose)
         }
     }
 
@@ -92,7 +104,7 @@ fn fields_needed_by_template(
             .find(|(standard, _)| standard == name)
         {
             Some((_, renamed)) => ReferencedField {
-                alternatives: vec![name.clone()],
+                alternatives: renamed.all().skip(1).chain([name]).cloned().collect(),
                 ..ReferencedField::new(section, setting, renamed, purpose)
             },
             None => ReferencedField::new(section, setting, name, purpose),
@@ -106,7 +118,7 @@ fn is_ordered_by_key(sink: &SinkConfig) -> bool {
 }
 
 /// The field that is the record's key, if all sinks keep their order by that key.
-pub(super) fn field_that_separates_orders(outbox: &OutboxConfig, sinks: &[&SinkConfig]) -> Option<String> {
+pub(super) fn field_that_separates_orders(outbox: &OutboxConfig, sinks: &[&SinkConfig]) -> Option<FieldNames> {
     let uses_record_key = |sink: &&SinkConfig| is_ordered_by_key(sink) && sink.key().is_none();
     match &outbox.key {
         _ if outbox.layout.is_some() || !sinks.iter().all(uses_record_key) => None,
@@ -118,16 +130,23 @@ pub(super) fn field_that_separates_orders(outbox: &OutboxConfig, sinks: &[&SinkC
 
 /// The fields for a record's key, value and headers.
 pub(super) fn fields_needed_for_record(outbox: &OutboxConfig, sinks: &[&SinkConfig]) -> Vec<ReferencedField> {
-    use FieldPurpose::{Key, Optional, Required};
+    use FieldPurpose::{Key, Named, Optional, Required};
     let needs_key = sinks.iter().any(|sink| is_ordered_by_key(sink) && sink.key().is_none());
     let columns = &outbox.columns;
     let additional = Required.optional_unless(outbox.on_missing == OnMissing::Reject);
     let keying = Key.optional_unless(needs_key && outbox.key.is_none());
     let named = |setting: &str, name: &str, purpose| ReferencedField::new(OUTBOX_PROCESSOR, setting, name, purpose);
-    let mut fields = fields_named_in_columns(outbox, sinks, keying, additional);
+    let listed = ReferencedField::of_outbox;
+    // Without its partition or its idempotency key, a record is wrong, and not only shorter.
+    let deciding = if additional == Optional && !outbox.permits_missing_fields {
+        Named
+    } else {
+        additional
+    };
+    let mut fields = fields_named_in_columns(outbox, sinks, keying, (additional, deciding));
     if outbox.strict {
         let standard = [&columns.aggregate_id, &columns.aggregate_type, &columns.event_type];
-        fields.extend(standard.map(|name| named("strict", name, Required)));
+        fields.extend(standard.map(|name| listed("strict", name, Required)));
     }
     for (key, name) in RetryColumns::KEYS.into_iter().zip(columns.retry.names()) {
         fields.extend(name.map(|name| named(&format!("columns.{key}"), name, Optional)));
@@ -137,13 +156,13 @@ pub(super) fn fields_needed_for_record(outbox: &OutboxConfig, sinks: &[&SinkConf
         Some(KeyRule::Template(key)) => {
             fields.extend(fields_needed_by_template(outbox, OUTBOX_PROCESSOR, "key", key, of_key));
         }
-        Some(KeyRule::Field(field)) => fields.push(named("key", &field.name, of_key)),
+        Some(KeyRule::Field(field)) => fields.push(listed("key", &field.name, of_key)),
         Some(KeyRule::Absent) | None => {}
     }
     for (name, header) in &outbox.additional_headers {
         let setting = format!("additional_headers.{name}");
         fields.extend(match header {
-            AdditionalHeader::Field(field) => vec![named(&setting, &field.name, additional)],
+            AdditionalHeader::Field(field) => vec![listed(&setting, &field.name, additional)],
             AdditionalHeader::Template(template) => {
                 fields_needed_by_template(outbox, OUTBOX_PROCESSOR, &setting, template, additional)
             }
@@ -153,7 +172,7 @@ pub(super) fn fields_needed_for_record(outbox: &OutboxConfig, sinks: &[&SinkConf
         fields.push(named(&format!("envelope_fields.{member}"), name, additional));
     }
     for name in columns.event_id.scope() {
-        fields.push(named("columns.event_id", name, Optional));
+        fields.push(named("columns.event_id", name, Named));
     }
     fields.extend(
         outbox
@@ -177,92 +196,93 @@ pub(super) fn fields_needed_for_record(outbox: &OutboxConfig, sinks: &[&SinkConf
     match outbox.idempotency.as_ref().map(|idempotency| &idempotency.key) {
         // `on_missing: reject` asks for the names as they are written.
         Some(IdempotencyKey::Sha256 { parts, .. }) if additional == Optional => {
-            let of_part = |part| fields_needed_by_template(outbox, OUTBOX_PROCESSOR, "idempotency_key", part, Optional);
+            let of_part = |part| fields_needed_by_template(outbox, OUTBOX_PROCESSOR, "idempotency_key", part, deciding);
             fields.extend(parts.iter().flat_map(of_part));
         }
-        Some(key) => fields.extend(
-            key.input_fields()
-                .map(|name| named("idempotency_key", name, additional)),
-        ),
+        Some(key) => fields.extend(key.input_fields().map(|name| named("idempotency_key", name, deciding))),
         None => {}
     }
     fields
 }
 
-/// `keying` is the purpose of the aggregate's id, and `additional` is the purpose of a field that `on_missing` governs.
+/// `keying` is the purpose of the aggregate's id. `on_missing` governs the purposes `additional` and `deciding`.
 fn fields_named_in_columns(
     outbox: &OutboxConfig,
     sinks: &[&SinkConfig],
     keying: FieldPurpose,
-    additional: FieldPurpose,
+    (additional, deciding): (FieldPurpose, FieldPurpose),
 ) -> Vec<ReferencedField> {
-    use FieldPurpose::{Optional, Required};
+    use FieldPurpose::{Destination, Named, Optional, Required, Unsent};
     let needs_payload = sinks
         .iter()
         .any(|sink| *sink.payload_source() == SinkPayloadSource::Usual);
     let columns = &outbox.columns;
     let headers = columns.headers.as_ref();
-    let defaults = OutboxColumns::default();
-    let [id, default_id] = [columns, &defaults].map(|columns| columns.event_id.name().map(str::to_owned));
-    let mut fields = Vec::new();
-    for (key, name, default, purpose) in [
-        (
-            "aggregate_id",
-            Some(&columns.aggregate_id),
-            Some(&defaults.aggregate_id),
-            keying,
-        ),
+    let header_names = headers.and_then(|headers| headers.names.clone()).map(FieldNames::from);
+    let default_id = (columns.event_id == EventIdField::Default).then(|| FieldNames::from(Table::ID));
+    let is_type_sent = !outbox.raw_payload || outbox.header_names.aggregate_type.is_some();
+    let due = match &columns.due_at {
+        DueField::Named(names) => Some(names),
+        DueField::ByName | DueField::None => None,
+    };
+    let standard = [
+        ("aggregate_id", &columns.aggregate_id, keying),
         (
             "aggregate_type",
-            Some(&columns.aggregate_type),
-            Some(&defaults.aggregate_type),
-            if outbox.raw_payload && outbox.header_names.aggregate_type.is_none() {
-                FieldPurpose::Unsent
-            } else {
-                Optional
-            },
+            &columns.aggregate_type,
+            if is_type_sent { Optional } else { Unsent },
         ),
-        (
-            "event_type",
-            Some(&columns.event_type),
-            Some(&defaults.event_type),
-            Optional,
-        ),
-        ("event_id", id.as_ref(), default_id.as_ref(), Optional),
-        (
-            "payload",
-            needs_payload.then_some(&columns.payload.name),
-            None,
-            Required,
-        ),
+        ("event_type", &columns.event_type, Optional),
+    ];
+    let standard =
+        standard.map(|(key, names, purpose)| (key, Some(names), purpose, !columns.written_keys.contains(&key)));
+    let id = (
+        "event_id",
+        columns.event_id.written_names().or(default_id.as_ref()),
+        Optional,
+        default_id.is_some(),
+    );
+    let identifying = standard
+        .into_iter()
+        .chain([id])
+        .map(|(key, names, purpose, is_default)| {
+            (
+                key,
+                names,
+                if purpose == Optional && !is_default {
+                    Named
+                } else {
+                    purpose
+                },
+                is_default,
+            )
+        });
+    let others = [
+        ("payload", needs_payload.then_some(&columns.payload.name), Required),
         (
             "topic",
             columns.topic.as_ref(),
-            None,
-            FieldPurpose::Destination.optional_unless(outbox.topic.is_none()),
+            Destination.optional_unless(outbox.topic.is_none()),
         ),
         (
             "timestamp",
             columns.timestamp.as_ref().map(|column| &column.name),
-            None,
             additional,
         ),
-        ("partition", columns.partition.as_ref(), None, additional),
-        ("headers", headers.map(|headers| &headers.values.name), None, additional),
-        (
-            "headers",
-            headers.and_then(|headers| headers.names.as_ref()),
-            None,
-            additional,
-        ),
-        ("trace", columns.trace.as_ref(), None, Optional),
-    ] {
-        fields.extend(name.map(|name| ReferencedField {
-            is_default: Some(name) == default,
-            ..ReferencedField::new(OUTBOX_PROCESSOR, &format!("columns.{key}"), name, purpose)
-        }));
-    }
-    fields
+        ("partition", columns.partition.as_ref(), deciding),
+        ("headers", headers.map(|headers| &headers.values.name), additional),
+        ("headers", header_names.as_ref(), additional),
+        ("trace", columns.trace.as_ref(), Optional),
+        ("due_at", due, Named),
+    ];
+    let all = identifying.chain(others.map(|(key, names, purpose)| (key, names, purpose, false)));
+    let fields = all.filter_map(|(key, names, purpose, is_default)| {
+        Some(ReferencedField {
+            is_default,
+            ..ReferencedField::of_outbox(&format!("columns.{key}"), names?, purpose)
+        })
+    });
+    fields.collect()
 }
 
 /// The fields of the topic rule, of the sinks and of the audit log.
@@ -271,16 +291,26 @@ pub(super) fn fields_needed_for_delivery(
     source: &SourceConfig,
     sinks: &[&SinkConfig],
     audit: Option<&AuditConfig>,
+    is_deltaforge_file: bool,
 ) -> Vec<ReferencedField> {
+    let may_fall_back = (is_deltaforge_file || outbox.permits_missing_fields) && !outbox.strict;
+    let has_last_topic = outbox.default_topic.is_some() || sinks.iter().all(|sink| sink.topic().is_some());
     let mut fields = match &outbox.topic {
         Some(TopicRule::Template(topic)) => {
-            fields_needed_by_template(outbox, OUTBOX_PROCESSOR, "topic", topic, FieldPurpose::Destination)
+            let purpose = FieldPurpose::Destination.optional_unless(!(may_fall_back && has_last_topic));
+            let mut fields = fields_needed_by_template(outbox, OUTBOX_PROCESSOR, "topic", topic, purpose);
+            for field in fields.iter_mut().filter(|_| may_fall_back) {
+                field
+                    .alternatives
+                    .extend(outbox.topic_column().iter().flat_map(FieldNames::all).cloned());
+            }
+            fields
         }
         Some(TopicRule::Route(route)) => vec![ReferencedField::new(
             OUTBOX_PROCESSOR,
             "route.by",
             &route.by,
-            FieldPurpose::Destination,
+            FieldPurpose::Destination.optional_unless(!(may_fall_back && outbox.default_topic.is_some())),
         )],
         None => Vec::new(),
     };
@@ -306,10 +336,10 @@ fn fields_needed_by_sink(outbox: &OutboxConfig, source: &SourceConfig, sink: &Si
     let section = format!("sink `{}`", sink.id());
     let of_template =
         |setting, template, purpose| fields_needed_by_template(outbox, &section, setting, template, purpose);
-    let unless_table_has = |column: &str, mut fields: Vec<ReferencedField>| {
+    let unless_table_has = |columns: &FieldNames, mut fields: Vec<ReferencedField>| {
         fields
             .iter_mut()
-            .for_each(|field| field.alternatives.push(column.to_owned()));
+            .for_each(|field| field.alternatives.extend(columns.all().cloned()));
         fields
     };
     let has_topic =
@@ -320,7 +350,7 @@ fn fields_needed_by_sink(outbox: &OutboxConfig, source: &SourceConfig, sink: &Si
         _ if has_topic => Vec::new(),
         (_, Some(topic)) if !outbox.strict && !is_for_tables(topic) => {
             let setting = sink.queue_target().map_or("topic", QueueTarget::topic_setting_name);
-            unless_table_has(OutboxColumns::TOPIC, of_template(setting, topic, Destination))
+            unless_table_has(&OutboxColumns::TOPIC.into(), of_template(setting, topic, Destination))
         }
         _ => vec![ReferencedField::new(
             OUTBOX_PROCESSOR,
@@ -359,6 +389,24 @@ fn fields_needed_by_sink(outbox: &OutboxConfig, source: &SourceConfig, sink: &Si
     fields
 }
 
+/// The columns of a sink's key and ordering key for the changes of captured tables.
+pub(super) fn keys_of_changes(sink: &SinkConfig) -> Vec<ReferencedField> {
+    let ordering = match sink.ordering() {
+        Some(OrderingConfig::Template(template)) => Some(template),
+        _ => None,
+    };
+    let section = format!("sink `{}`", sink.id());
+    let templates = [("key", sink.key()), ("ordering_key", ordering)].into_iter();
+    let fields = templates.flat_map(|(setting, template)| {
+        let columns = template
+            .into_iter()
+            .flat_map(Template::fields)
+            .filter_map(column_of_path);
+        Vec::from_iter(columns.map(|name| ReferencedField::new(&section, setting, name, FieldPurpose::Key)))
+    });
+    fields.collect()
+}
+
 /// `None` for an outbox processor, and for a processor that may be meant only for captured tables.
 pub(super) fn fields_read_by_processor(processor: &ProcessorConfig, source: &SourceConfig) -> Option<InspectedFields> {
     let (id, tables, names): (_, _, Vec<_>) = match processor {
@@ -371,14 +419,14 @@ pub(super) fn fields_read_by_processor(processor: &ProcessorConfig, source: &Sou
             (
                 &filter.id,
                 &filter.tables,
-                names.map(|name| ("where", name, FieldPurpose::Optional)).collect(),
+                names.map(|name| ("where", name, FieldPurpose::Rule)).collect(),
             )
         }
         ProcessorConfig::Mask(mask) if !mask.tables.is_empty() || !source.selects_non_outbox_tables() => {
-            let names = mask.rules.iter().filter_map(|rule| match rule.path.steps().first()? {
-                PathStep::Member(name) => Some(("rules", name, FieldPurpose::Optional)),
-                PathStep::Item(_) | PathStep::EveryItem => None,
-            });
+            let names = mask
+                .rules
+                .iter()
+                .filter_map(|rule| Some(("rules", rule.first_name()?, FieldPurpose::Rule)));
             (&mask.id, &mask.tables, names.collect())
         }
         ProcessorConfig::Validate(validate) => (&validate.id, &validate.tables, fields_read_by_validator(validate)),

@@ -8,7 +8,7 @@ use crate::column_names::{
     is_sent_flag_name, is_status_name, matches_any_ignoring_affixes, may_be_sent_mark, name_contains_any_part,
 };
 use crate::lowercase_alphanumerics;
-use crate::pipeline::{EventIdField, MarksConfig, column_names_match_loosely};
+use crate::pipeline::{MarksConfig, column_names_match_loosely};
 
 const PERMIT: &str = "If a conflict only means a duplicate, set `on_update: skip` in the outbox processor";
 
@@ -69,8 +69,10 @@ impl OutboxFields {
         };
         let is_id = |column: &String| {
             matches_any_ignoring_affixes(column, "id uuid guid")
-                || matches!(&processor.id, EventIdField::Named(name) | EventIdField::Joined { name, .. }
-                    if column_names_match_loosely(name, column))
+                || processor
+                    .id
+                    .written_names()
+                    .is_some_and(|names| names.all().any(|name| column_names_match_loosely(name, column)))
         };
         !index.has_generated_id && !index.columns.iter().any(is_id)
     }

@@ -34,7 +34,7 @@ impl Pipeline {
                     topics.extend(match &outbox.topic {
                         Some(TopicRule::Template(template)) => Some(template.to_string()),
                         Some(TopicRule::Route(route)) => Some(route.topic_as_wildcard_pattern()),
-                        None => outbox.topic_column().map(|field| format!("${{{field}}}")),
+                        None => outbox.topic_column().map(|field| format!("${{{}}}", *field)),
                     });
                 }
                 Vec::from_iter(topics)

@@ -41,6 +41,7 @@ pub enum ErrorPolicy {
 pub struct DeadLetterConfig {
     pub place: DeadLetterStorage,
     pub oversized: OversizedDeadLetter,
+    pub unmasked: UnmaskedDeadLetter,
     /// The webhook to notify about dead letters. `None` disables notifications.
     pub notify: Option<WebhookConfig>,
 }
@@ -75,6 +76,15 @@ pub enum OversizedDeadLetter {
     Stub,
 }
 
+/// The action to take when a dead letter would hold a value that a mask hides.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum UnmaskedDeadLetter {
+    /// Run all masks before the event is stored, and stop the pipeline if one fails.
+    Halt,
+    /// Store the event as it was refused.
+    Store,
+}
+
 keys! {
     pub(super) struct ErrorPolicyKeys {
         /// The policy for an event with a missing or malformed value.
@@ -101,6 +111,10 @@ keys! {
         /// its value.
         oversized: OversizedDeadLetter =
             keyword_enum([("halt", OversizedDeadLetter::Halt), ("stub", OversizedDeadLetter::Stub)]).with_default("halt"),
+        /// The action if a [mask](../operate/filters.md#masks-and-dead-letters) cannot hide a dead letter's values.
+        unmasked: Option<UnmaskedDeadLetter> = keyword_enum([("halt", UnmaskedDeadLetter::Halt), ("store", UnmaskedDeadLetter::Store)])
+            .optional()
+            .with_documented_default("`store` for `sqlite`, else `halt`"),
     }
 }
 
@@ -160,8 +174,13 @@ pub(super) fn dead_letter_parser() -> ConfigValueParser<DeadLetterConfig> {
         };
         DeadLetterKeys::section(config).and_then(|_, _, keys| {
             let config = keys.config.value?;
+            let place = config.place.value?;
             Ok(DeadLetterConfig {
-                place: config.place.value?,
+                unmasked: config.unmasked.value?.unwrap_or(match place {
+                    DeadLetterStorage::File(_) => UnmaskedDeadLetter::Store,
+                    DeadLetterStorage::Topic(_) | DeadLetterStorage::Shared(_) => UnmaskedDeadLetter::Halt,
+                }),
+                place,
                 oversized: config.oversized.value?,
                 notify: keys.notify.value?,
             })

@@ -40,19 +40,20 @@ use deltaforge_secrets::define_secret_reference_key;
 pub(crate) use deltaforge_secrets::replace_secret_references;
 pub use envelope::{ChangeTypeFormat, CloudEvents, CloudEventsMode, DEFAULT_TYPE_PREFIX, DebeziumSchema, Envelope};
 pub use error_policies::{
-    DeadLetterConfig, DeadLetterFile, DeadLetterStorage, ErrorPolicies, ErrorPolicy, OversizedDeadLetter, WebhookConfig,
+    DeadLetterConfig, DeadLetterFile, DeadLetterStorage, ErrorPolicies, ErrorPolicy, OversizedDeadLetter,
+    UnmaskedDeadLetter, WebhookConfig,
 };
 pub(crate) use facts::CrossKeyCheckState;
 pub use marks::{Mark, MarkValue, MarksConfig};
 pub use processors::{
     AdditionalHeader, BinaryMode, BrokenRuleAction, Comparison, ConnectSchemaSource, DebeziumCloudEvent,
-    DebeziumFormats, DecimalMode, EventIdField, FieldForm, FieldSource, FieldTest, FilterCondition, FilterConfig,
-    FilterLiteral, HeaderEncoding, HeaderNames, HeadersSource, IdempotencyConfig, IdempotencyKey, IntervalMode,
-    JsonFieldEncoding, KeptTables, KeyEncoding, KeyRule, MaskAction, MaskConfig, MaskRule, MaskValue, MatchMode,
-    OmittedMembers, OnMismatch, OnMissing, OnMissingSchema, OnNull, OnUpdate, OutboxColumns, OutboxConfig,
-    PayloadEncoding, PayloadRequirement, ProcessorConfig, RegistrySubjects, RetryColumns, SchemaStorage, SchemasConfig,
-    SequenceConfig, TableLayout, TimeMode, TimestampColumn, TopicRule, UniqueConfig, ValidateConfig,
-    column_names_match_loosely, find_column,
+    DebeziumFormats, DecimalMode, DueField, EventIdField, FieldForm, FieldNames, FieldSource, FieldTest,
+    FilterCondition, FilterConfig, FilterLiteral, HeaderEncoding, HeaderNames, HeadersSource, IdempotencyConfig,
+    IdempotencyKey, IntervalMode, JsonFieldEncoding, KeptTables, KeyEncoding, KeyRule, MaskAction, MaskConfig,
+    MaskRule, MaskValue, MatchMode, OmittedMembers, OnMismatch, OnMissing, OnMissingSchema, OnNull, OnUpdate,
+    OutboxColumns, OutboxConfig, PayloadEncoding, PayloadRequirement, ProcessorConfig, RegistrySubjects, RetryColumns,
+    SchemaStorage, SchemasConfig, SequenceConfig, TableLayout, TimeMode, TimestampColumn, TopicRule, UniqueConfig,
+    ValidateConfig, column_names_match_loosely, find_column, find_masked_column,
 };
 pub use schema_registry::{RegistryLogin, SchemaRegistry};
 pub use shared_stores::{NatsBucket, SharedStorage, StateTable};
@@ -196,6 +197,11 @@ impl Pipeline {
     /// Whether the rows of delivered events are marked or deleted, so that their delivery must be recorded.
     pub fn tracks_delivered_rows(&self) -> bool {
         self.marks.is_some() || self.cleanup.is_some()
+    }
+
+    /// Whether the checkpoint and the delivery records are kept on a server, where others may read them.
+    pub fn has_checkpoint_on_server(&self) -> bool {
+        self.checkpoint != CheckpointConfig::File
     }
 
     /// The number of sinks that must have a row's event before the row is marked as published, or deleted.

@@ -116,7 +116,7 @@ keys! {
             .with_default("tailpost")
             .named("bucket"),
         /// The number of copies of a bucket that tailpost creates.
-        replicas: usize = integer(1..=5).with_default(1),
+        replicas: Option<usize> = integer(1..=5).optional().with_documented_default("`1`, unless the cluster has more servers: then up to `3`"),
     }
 }
 

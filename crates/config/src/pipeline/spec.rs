@@ -8,7 +8,7 @@ use tailpost_core::report::diagnosis;
 
 use super::checkpoint::{self, ParsedCheckpointConfig};
 use super::error_policies::{self, ErrorPolicyKeys};
-use super::processors::{self, order};
+use super::processors::{self, likely_mistakes, order};
 use super::sink::{ParsedSink, SinkKind, check_and_prune_encodings, check_one_format_per_topic};
 use super::sinks::{self, ParsedSinks};
 use super::{
@@ -141,6 +141,7 @@ fn build_spec(reader: &mut ConfigReader<'_>, keys: SpecKeys) -> ReadResult<Pipel
     let processors_at = keys.processors.location().cloned();
     let (mut source, mut processors) = (keys.source.value?, keys.processors.value?);
     processors::eventuate::adapt_field_paths_to_eventuate(&mut processors);
+    processors::key_copies::mask_copies_of_key(&mut processors, &source);
     if source.as_mongodb().is_some() {
         source::adapt_processors_to_documents(&mut processors);
     }
@@ -164,12 +165,17 @@ fn build_spec(reader: &mut ConfigReader<'_>, keys: SpecKeys) -> ReadResult<Pipel
         warn_of_unused_registry(reader, at, &processors, all_sinks());
     }
     let has_sink_topic = all_sinks().any(|sink| sink.topic().is_some());
-    for processor in &processors {
-        if let (Some(at), Some(text)) = (
-            &processors_at,
-            processors::likely_mistakes::describe_likely_mistake(processor, &source, has_sink_topic),
-        ) {
-            reader.add_warning(at, text);
+    if let Some(at) = &processors_at {
+        for processor in &processors {
+            if let Some(text) = likely_mistakes::describe_bypass(processor, &processors, &source) {
+                reader.refuse_value(at, text);
+            }
+            let outbox = processor.as_outbox();
+            if let Some(text) =
+                outbox.and_then(|outbox| likely_mistakes::describe_renamed_template_field(outbox, has_sink_topic))
+            {
+                reader.add_warning(at, text);
+            }
         }
     }
     let required_sinks = further_sinks
@@ -187,6 +193,7 @@ fn build_spec(reader: &mut ConfigReader<'_>, keys: SpecKeys) -> ReadResult<Pipel
         ),
         keys.audit.value.as_ref().ok().and_then(Option::as_ref),
         Vec::from_iter(reader.facts.templates.iter().map(|(_, template)| template.clone())),
+        reader.is_deltaforge_file(),
     ));
     if let Ok(CheckpointConfig::Shared(place)) = &checkpoint {
         source.register_state_table(place);
@@ -253,6 +260,7 @@ fn reconcile_processors_with_source(reader: &mut ConfigReader<'_>, source: &mut 
         take(&mut reader.facts.outbox_patterns),
     );
     order::check_processor_order(reader, source, &inspectors);
+    order::refuse_unselected_tables(reader, source, &inspectors);
     order::warn_of_unmatched_patterns(reader, source, &patterns);
     if reader.facts.is_mariadb {
         for at in take(&mut reader.facts.json_column_keys) {

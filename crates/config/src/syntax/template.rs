@@ -116,10 +116,15 @@ pub(crate) fn is_change_metadata(path: &[String]) -> bool {
 
 /// The column that a path such as `after.total` reads in the change of a row; `None` for the change's metadata.
 pub fn column_of_path(path: &[String]) -> Option<&String> {
+    path_from_column(path)?.first()
+}
+
+/// The path without `before` or `after`; `None` for the change's metadata.
+pub(crate) fn path_from_column(path: &[String]) -> Option<&[String]> {
     match path {
         _ if is_change_metadata(path) => None,
-        [side, column, ..] if side == "before" || side == "after" => Some(column),
-        _ => path.first(),
+        [side, _, ..] if side == "before" || side == "after" => path.get(1..),
+        _ => Some(path),
     }
 }
 

@@ -3,13 +3,19 @@
 use super::*;
 
 #[test]
+fn a_template_that_names_a_field_without_reading_it_is_refused() {
+    for (setting, corrected) in [
+        ("key: aggregate_id", "${aggregate_id}"),
+        ("key: customer\n      columns: {aggregate_id: customer}", "${customer}"),
+    ] {
+        let line = violation(&processor_with(setting));
+        assert!(line.contains(&format!("write `{corrected}`")), "{line}");
+    }
+}
+
+#[test]
 fn a_lint_in_a_valid_template_is_one_note_with_the_corrected_text() {
     for (text, corrected) in [
-        (processor_with("key: aggregate_id"), "${aggregate_id}"),
-        (
-            processor_with("key: customer\n      columns: {aggregate_id: customer}"),
-            "${customer}",
-        ),
         (
             processor_with("additional_headers: {h: {template: 'shop.$kind'}}"),
             "shop.${kind}",

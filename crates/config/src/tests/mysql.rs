@@ -75,7 +75,7 @@ fn the_example_loads_under_both_api_versions_as_mysql_and_as_mariadb() {
             let ProcessorConfig::Outbox(payments) = &loaded.pipeline.processors[1] else {
                 panic!("an outbox processor")
             };
-            assert_eq!(payments.columns.payload.name, "data");
+            assert_eq!(*payments.columns.payload.name, "data");
         }
     }
 }

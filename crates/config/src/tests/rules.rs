@@ -177,18 +177,19 @@ spec:
         processor.columns,
         OutboxColumns {
             payload: payload.into(),
-            aggregate_type,
-            aggregate_id,
-            event_type,
-            topic,
-            event_id: crate::pipeline::EventIdField::Named(event_id),
+            aggregate_type: aggregate_type.into(),
+            aggregate_id: aggregate_id.into(),
+            event_type: event_type.into(),
+            topic: topic.map(Into::into),
+            event_id: crate::pipeline::EventIdField::Named(event_id.into()),
+            written_keys: vec!["aggregate_type", "aggregate_id", "event_type"],
             ..OutboxColumns::default()
         }
     );
     let headers: Vec<_> = processor
         .additional_headers
         .iter()
-        .map(|(name, column)| format!("{name}={}", column.field().unwrap().name))
+        .map(|(name, column)| format!("{name}={}", *column.field().unwrap().name))
         .collect();
     assert_eq!(headers, ["x-b=b", "x-a=a"]);
     assert!(processor.strict && processor.id == "first");

@@ -15,6 +15,10 @@ pub(super) struct ConversionState {
     pub(super) has_ordinary: bool,
     /// Whether an event router adds extra columns to its records, beyond key and payload.
     pub(super) has_placed: bool,
+    /// Whether `skipped.operations` has UPDATE.
+    pub(super) skips_updates: bool,
+    /// The patterns of all tables that the connector captures.
+    pub(super) tables: Vec<String>,
 }
 
 impl ConversionState {
@@ -262,6 +266,8 @@ mod tests {
             report: ConversionReport::default(),
             has_ordinary: false,
             has_placed: false,
+            skips_updates: false,
+            tables: Vec::new(),
         }
     }
 

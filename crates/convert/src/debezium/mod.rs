@@ -26,6 +26,7 @@ mod connection;
 mod conversion_state;
 mod converters;
 mod expressions;
+mod heartbeat;
 mod input;
 mod java_regex;
 mod mongodb;
@@ -135,6 +136,8 @@ pub fn convert(connector: Connector<'_>) -> Result<Conversion, ConvertError> {
         report: ConversionReport::default(),
         has_ordinary: false,
         has_placed: false,
+        skips_updates: false,
+        tables: Vec::new(),
     };
     for given in conversion.settings.take_options_with_empty_value() {
         conversion.report_not_needed(&given.option, "the option is empty");
@@ -196,6 +199,7 @@ fn build_pipeline(
         .collect();
     let chosen = split_outboxes_and_tables(conversion, database, &captured, &shares, takes_all);
     conversion.has_ordinary = !chosen.ordinary.is_empty();
+    conversion.tables = [&chosen.outboxes[..], &chosen.ordinary].concat();
     let has_outbox_tables = !chosen.outboxes.is_empty();
     let id = (
         conversion.value_in_pipeline_syntax(&prefix.given),

@@ -348,6 +348,8 @@ fn classify_option_by_value(
         "database.connectionTimeZone" | "database.serverTimezone" => {
             needs_nothing("the binlog stores a TIMESTAMP in UTC, and tailpost sends it in UTC")
         }
+        "heartbeat.action.query" => super::heartbeat::describe_manual_step(&given.value, &conversion.tables)
+            .map(|step| (OptionOutcome::NotPossible, step)),
         "slot.stream.params" => {
             if given.value.is_empty() {
                 needs_nothing("the option has no value")
@@ -437,6 +439,8 @@ mod tests {
             report: ConversionReport::default(),
             has_ordinary,
             has_placed,
+            skips_updates: false,
+            tables: Vec::new(),
         };
         report_remaining_options(&mut conversion);
         let [entry] = conversion.report.entries() else {

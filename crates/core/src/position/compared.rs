@@ -1,4 +1,4 @@
-//! What a checkpoint keeps of the comparison of the outboxes' rows with the log.
+//! The state that a checkpoint keeps for the comparison of the outboxes' rows with the log.
 
 use std::collections::BTreeMap;
 use std::ops::Not;
@@ -133,7 +133,7 @@ pub struct Comeback {
     pub decided_at: Option<LogCoordinates>,
 }
 
-/// What becomes of the rows of a dump.
+/// The action for the rows of a dump.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum OldRows {

@@ -4,14 +4,10 @@ use jiff::{SignedDuration, Timestamp};
 
 use super::time_format::TimeFormat;
 
-/// Parts of the names of the columns that hold an event back.
-pub const DELAY_NAMES: &str = "schedul availableat delay notbefore visibleat deliverat deliverafter publishat \
-    publishafter processafter sendat sendafter runat";
-
 /// Two clocks may differ by this much.
 const MARGIN: SignedDuration = SignedDuration::from_mins(1);
-/// No local time is further ahead of UTC.
-const EASTMOST: SignedDuration = SignedDuration::from_hours(14);
+/// No local time is further from UTC.
+pub const EASTMOST: SignedDuration = SignedDuration::from_hours(14);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum TimeColumnType {
@@ -39,21 +35,48 @@ impl SampledTimes<'_> {
     }
 }
 
-/// Whether a row that was committed at `committed_us` is due later. If no zone is known, only the row's own time, `written`,
-/// shows how far the application's local time is ahead.
-pub fn is_due_later(due: &[u8], written: Option<&[u8]>, form: &TimeFormat, committed_us: i64) -> bool {
-    let parse = |text| Timestamp::from_microsecond(form.parse_epoch_micros(text)?).ok();
+/// The text of a field with a time.
+#[derive(Debug, Clone, Copy)]
+pub struct TimeText<'a> {
+    pub text: &'a [u8],
+    /// Whether the column's type says that a text without a zone is in UTC, as MySQL's `TIMESTAMP` does.
+    pub is_instant: bool,
+}
+
+impl TimeText<'_> {
+    fn is_local(self) -> bool {
+        let has_offset = || str::from_utf8(self.text).is_ok_and(|text| text.parse::<Timestamp>().is_ok());
+        !self.is_instant && !self.text.iter().all(u8::is_ascii_digit) && !has_offset()
+    }
+
+    fn parse(self, form: &TimeFormat) -> Option<Timestamp> {
+        let utc = TimeFormat::default();
+        Timestamp::from_microsecond(if self.is_instant { &utc } else { form }.parse_epoch_micros(self.text)?).ok()
+    }
+}
+
+/// Whether a row that was committed at `committed_us` is still to wait. If no zone is known, only a local time in `written`
+/// shows how far the application's clock is ahead. `now` is called only for a time after the commit.
+pub fn is_due_later(
+    due: TimeText<'_>,
+    written: Option<TimeText<'_>>,
+    form: &TimeFormat,
+    committed_us: i64,
+    now: impl FnOnce() -> Timestamp,
+) -> bool {
     let committed = Timestamp::from_microsecond(committed_us).unwrap_or_default();
-    let Some(time) = parse(due).filter(|time| time.duration_since(committed) > MARGIN) else {
-        return false;
+    let Some(time) = due.parse(form).filter(|time| time.duration_since(committed) > MARGIN) else {
+        return due.text == b"infinity";
     };
-    let has_zone = form.zone.is_some()
-        || due.iter().all(u8::is_ascii_digit)
-        || str::from_utf8(due).is_ok_and(|text| text.parse::<Timestamp>().is_ok());
-    let ahead = written
-        .and_then(parse)
-        .map_or(EASTMOST, |written| written.duration_since(committed).min(EASTMOST));
-    has_zone || time.duration_since(committed) > ahead + MARGIN
+    let ahead = match written
+        .filter(|written| written.is_local())
+        .and_then(|written| written.parse(form))
+    {
+        _ if form.zone.is_some() || !due.is_local() => SignedDuration::ZERO,
+        Some(written) => written.duration_since(committed).clamp(SignedDuration::ZERO, EASTMOST),
+        None => EASTMOST,
+    };
+    time.duration_since(now().max(committed)) > ahead + MARGIN
 }
 
 pub fn columns_with_future_times<'a>(columns: &[SampledTimes<'a>], now: Timestamp) -> Vec<&'a str> {
@@ -79,6 +102,14 @@ mod tests {
     use super::TimeColumnType::{Instant, Integer, Local};
     use super::*;
 
+    /// ` utc` at the end stands for a type in UTC.
+    fn time(text: &str) -> TimeText<'_> {
+        TimeText {
+            text: text.trim_end_matches(" utc").as_bytes(),
+            is_instant: text.ends_with(" utc"),
+        }
+    }
+
     #[test]
     fn a_row_is_due_later_only_if_no_local_clock_explains_its_time() {
         let committed: Timestamp = "2026-01-01T12:00:00Z".parse().unwrap();
@@ -89,21 +120,38 @@ mod tests {
             ("2026-01-02 12:00:00", None, true),
             ("2026-01-01 20:00:00", Some("2026-01-01 20:00:00"), false),
             ("2026-01-01 12:05:00", Some("2026-01-01 12:00:00"), true),
+            ("2026-01-01 20:00:00", Some("2026-01-01 12:00:00+00"), false),
+            ("2026-01-01 20:00:00", Some("2026-01-01 12:00:00 utc"), false),
+            ("2026-01-01 12:05:00 utc", None, true),
+            ("infinity", None, true),
             ("1800000000", None, true),
             ("30", None, false),
         ] {
-            let written = written.map(str::as_bytes);
+            let written = written.map(time);
             assert_eq!(
                 is_due_later(
-                    due.as_bytes(),
+                    time(due),
                     written,
                     &TimeFormat::default(),
-                    committed.as_microsecond()
+                    committed.as_microsecond(),
+                    || committed
                 ),
                 expected,
                 "{due}"
             );
         }
+    }
+
+    #[test]
+    fn a_row_is_not_due_later_once_its_time_has_come() {
+        let now = || "2026-01-02T12:00:00Z".parse().unwrap();
+        assert!(!is_due_later(
+            time("2026-01-02 11:00:00+00"),
+            None,
+            &TimeFormat::default(),
+            0,
+            now
+        ));
     }
 
     #[test]

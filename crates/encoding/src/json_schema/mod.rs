@@ -46,6 +46,13 @@ impl JsonSchemaEncoder {
     fn write_if_valid(&self, json: &[u8], out: &mut Vec<u8>) -> Result<(), ValueMismatch> {
         let document: Value = serde_json::from_slice(json)
             .map_err(|error| ValueMismatch::new(format!("text that cannot be read ({error})"), "JSON"))?;
+        // The validator sees only the last of two equal members, but consumers may read the first.
+        if str::from_utf8(json).is_ok_and(|text| tailpost_json::has_duplicate_member(text, &document)) {
+            return Err(ValueMismatch::new(
+                "an object with a duplicate member",
+                "each member once",
+            ));
+        }
         self.validator
             .validate(&document)
             .map_err(|violation| violation_to_mismatch(&violation, &document))?;

@@ -1,8 +1,9 @@
 //! Edits the JSON values at given paths, and copies everything else byte for byte.
 //!
 //! One pass handles all paths. The editor recurses only as deep as the longest path, so the document's depth does not
-//! affect stack use.
+//! affect stack use. A name also matches members that differ from it only in capitals, `_` or `-`.
 
+use tailpost_config::pipeline::column_names_match_loosely;
 use tailpost_config::syntax::path::PathStep;
 
 use super::MemberName;
@@ -230,7 +231,9 @@ enum MemberOrIndex<'a> {
 impl MemberOrIndex<'_> {
     fn matches_step(self, step: &PathStep) -> bool {
         match (self, step) {
-            (Self::Named(name), PathStep::Member(member)) => name.equals_text(member),
+            (Self::Named(name), PathStep::Member(member)) => name
+                .decoded_text()
+                .is_some_and(|name| column_names_match_loosely(&name, member)),
             (Self::Item(index), PathStep::Item(item)) => index == *item,
             (Self::Item(_), PathStep::EveryItem) => true,
             _ => false,

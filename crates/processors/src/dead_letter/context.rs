@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use tailpost_core::event::Change;
+use tailpost_core::event::{Change, ChangeEvent};
 
 use super::event_position::PositionDetails;
 use super::masks::AppliedMasks;
@@ -23,6 +23,9 @@ pub(super) struct EventContext {
     /// The mask rules that the value has been through.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) masked: Vec<String>,
+    /// The number of the last rules in `masked` that ran only after the event was refused.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) masked_after_refusal: Option<usize>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) damage: Option<IncompleteReason>,
     /// Earlier versions omit this member.
@@ -48,6 +51,7 @@ pub(super) enum RefusalKind {
 pub enum IncompleteReason {
     #[error("the source could read only a part of the dead letter's event")]
     Unreadable,
+    /// Only earlier versions store such a dead letter.
     #[error(
         "a mask failed on the dead letter's event after it had removed a value, or had masked only some values of a \
          rule"
@@ -56,10 +60,16 @@ pub enum IncompleteReason {
 }
 
 impl EventContext {
-    /// `value` is the dead letter's.
-    pub(super) fn from_error(error: &ProcessError, value: &Bytes, masks: &AppliedMasks) -> Self {
-        let event = &*error.change;
-        let masked = masks.rules_applied_before_error(error);
+    /// `value` is the dead letter's. It is made from the `fully_masked` event, if there is one.
+    pub(super) fn from_error(
+        error: &ProcessError,
+        fully_masked: Option<&ChangeEvent>,
+        value: &Bytes,
+        masks: &AppliedMasks,
+    ) -> Self {
+        let event = fully_masked.unwrap_or(&error.change);
+        let (earlier, mut later) = masks.split_rules_at_refusal(error);
+        later.retain(|_| fully_masked.is_some());
         Self {
             commit_time_us: event.commit_time_us,
             place: PositionDetails::from_position(&event.position),
@@ -71,11 +81,9 @@ impl EventContext {
                 Change::Row(row) => Some(RowChangeMetadata::from_change(row, event.selection, value)),
                 Change::Message(_) | Change::Oversized(_) | Change::Unreadable(_) => None,
             },
-            damage: match *error.problem {
-                EventProblem::Unreadable { .. } => Some(IncompleteReason::Unreadable),
-                _ => masked.is_none().then_some(IncompleteReason::HalfMasked),
-            },
-            masked: masked.unwrap_or_default(),
+            damage: matches!(*error.problem, EventProblem::Unreadable { .. }).then_some(IncompleteReason::Unreadable),
+            masked_after_refusal: Some(later.len()).filter(|count| *count > 0),
+            masked: [earlier, later].concat(),
             refusal: Some(match &event.change {
                 Change::Unreadable(change) if change.reasons.iter().all(|reason| reason.is_layout_mismatch) => {
                     RefusalKind::LayoutMismatch

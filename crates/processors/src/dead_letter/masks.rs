@@ -5,7 +5,7 @@
 
 use tailpost_config::pipeline::{MaskAction, MaskConfig, MaskRule, ProcessorConfig};
 use tailpost_config::syntax::path::PathStep;
-use tailpost_core::event::{Change, ChangeEvent};
+use tailpost_core::event::ChangeEvent;
 
 use crate::ProcessError;
 use crate::inspected_change::InspectedChange;
@@ -26,26 +26,21 @@ impl AppliedMasks {
         Self(masks.collect())
     }
 
-    /// The rules that the event went through before it failed. `None` if a mask failed so that no replay can finish its work.
-    pub(super) fn rules_applied_before_error(&self, error: &ProcessError) -> Option<Vec<String>> {
-        let (event, progress) = (&*error.change, &*error.progress);
-        let has_two_rows = matches!(&event.change, Change::Row(row) if row.before.is_some() && row.after.is_some());
-        let mut applied = Vec::new();
-        for (at, mask) in self.0.iter().filter(|(_, mask)| mask_applies_to(mask, event)) {
-            if progress.processor.is_some_and(|failed| failed < *at) {
-                break;
-            }
-            for rule in &mask.rules {
-                let has_failed = progress.processor == Some(*at) && progress.mask.failed_paths.contains(&rule.path);
-                let has_many_values = has_two_rows || rule.path.steps().contains(&PathStep::EveryItem);
-                if !has_failed {
-                    applied.push(rule_name(rule));
-                } else if has_many_values && progress.mask.has_changed && !is_idempotent(rule) {
-                    return None;
-                }
-            }
+    /// The rules that the event went through before it was refused, and those that only its fully masked copy went through.
+    pub(super) fn split_rules_at_refusal(&self, error: &ProcessError) -> (Vec<String>, Vec<String>) {
+        let progress = &*error.progress;
+        let (mut earlier, mut later) = (Vec::new(), Vec::new());
+        for (at, mask) in self.0.iter().filter(|(_, mask)| mask_applies_to(mask, &error.change)) {
+            let has_failed =
+                |rule: &MaskRule| progress.unused == Some(at + 1) && progress.failed_paths.contains(&rule.path);
+            let names = if progress.unused.is_some_and(|unused| unused <= *at) {
+                &mut later
+            } else {
+                &mut earlier
+            };
+            names.extend(mask.rules.iter().filter(|rule| !has_failed(rule)).map(rule_name));
         }
-        (!progress.mask.has_removed_value).then_some(applied)
+        (earlier, later)
     }
 
     /// All rules that apply to the event.
@@ -55,14 +50,20 @@ impl AppliedMasks {
     }
 }
 
+/// The rules that a dead letter's value has been through, in their order.
+pub(super) struct RulesApplied {
+    pub(super) names: Vec<String>,
+    /// This many of the last rules ran only after the event was refused.
+    pub(super) after_refusal: usize,
+}
+
 /// Takes the `applied` rules out of the processors.
 ///
-/// Filters and validations in front of such a rule go too: the event has passed them, and they are written for unmasked values.
-pub(super) fn remove_applied_rules(
-    processors: &mut Vec<ProcessorConfig>,
-    event: &ChangeEvent,
-    mut applied: Vec<String>,
-) {
+/// Filters and validations that the event has passed go too if they are in front of such a rule, because they are written for
+/// unmasked values.
+pub(super) fn remove_applied_rules(processors: &mut Vec<ProcessorConfig>, event: &ChangeEvent, applied: RulesApplied) {
+    let before_refusal = applied.names.len().saturating_sub(applied.after_refusal);
+    let mut applied = Vec::from_iter(applied.names.into_iter().enumerate());
     let mut passed = 0;
     for (at, processor) in processors.iter_mut().enumerate() {
         let ProcessorConfig::Mask(mask) = processor else {
@@ -73,12 +74,13 @@ pub(super) fn remove_applied_rules(
         }
         mask.rules.retain(|rule| {
             let name = rule_name(rule);
-            let Some(found) = applied.iter().position(|applied| *applied == name) else {
+            let Some(found) = applied.iter().position(|(_, applied)| *applied == name) else {
                 return true;
             };
             // Two masks can have the same rule, and each counts.
-            applied.swap_remove(found);
-            passed = at;
+            if applied.remove(found).0 < before_refusal {
+                passed = at;
+            }
             false
         });
     }
@@ -103,7 +105,7 @@ pub(super) fn is_idempotent(rule: &MaskRule) -> bool {
     }
 }
 
-pub(super) fn rule_name(MaskRule { path, action }: &MaskRule) -> String {
+pub(super) fn rule_name(MaskRule { path, action, .. }: &MaskRule) -> String {
     match action {
         MaskAction::Remove => format!("remove {path}"),
         MaskAction::Replace(_) => format!("replace {path}"),

@@ -15,6 +15,7 @@ mod event_position;
 mod masks;
 mod revival;
 mod rows;
+mod url_target;
 
 use std::collections::BTreeMap;
 use std::mem;
@@ -26,7 +27,7 @@ use context::EventContext;
 use masks::AppliedMasks;
 pub use revival::{RestoredEvent, is_malformed_outbox_library_row, restore_for_replay, was_refused_after_masking};
 use sha2::{Digest, Sha256};
-use tailpost_config::pipeline::HeaderEncoding;
+use tailpost_config::pipeline::{HeaderEncoding, UnmaskedDeadLetter};
 use tailpost_config::{OversizedDeadLetter, Pipeline, pipeline};
 use tailpost_core::dead_letter::{DeadLetter, DeadLetterReason, OmittedValue, RawOrigin};
 use tailpost_core::delivery::{DeliveryError, DeliveryErrorKind, RecordFault};
@@ -35,6 +36,8 @@ use tailpost_core::position::EventPosition;
 use tailpost_core::record::Record;
 use tailpost_core::report::{Diagnosis, Failure};
 use tailpost_json::{decode_string, strip_connect_schema, write_hex};
+use url_target::UrlTarget;
+pub use url_target::resolve_stored_target;
 
 use super::ProcessError;
 use super::envelope::ChangeWriter;
@@ -51,6 +54,9 @@ pub struct DeadLetterBuilder {
     /// The dead-letter topic; empty if dead letters are kept in a file.
     topic: Arc<str>,
     oversized: OversizedDeadLetter,
+    unmasked: UnmaskedDeadLetter,
+    /// `None` unless the sink has a URL.
+    url: Option<UrlTarget>,
     pipeline: String,
     source: String,
     sink: String,
@@ -69,6 +75,11 @@ pub enum DeadLetterError {
     )]
     #[remedy("set `dead_letter.config.oversized: stub` to allow that")]
     Discarded,
+    #[error("a mask cannot be applied to the event, so its dead letter would expose the values that the mask hides")]
+    #[remedy(
+        "correct the mask, or set `dead_letter.config.unmasked: store` if the store's readers may see those values"
+    )]
+    Unmasked,
     #[error("the event's dead letter of {bytes} bytes is also too large for the dead-letter topic `{topic}`")]
     #[remedy(
         "raise max.message.bytes of that topic (and message.max.bytes, if client_conf sets it), or set \
@@ -91,6 +102,8 @@ impl DeadLetterBuilder {
         Some(Self {
             topic: Arc::from(config.topic().unwrap_or_default()),
             oversized: config.oversized,
+            unmasked: config.unmasked,
+            url: UrlTarget::new(&pipeline.sink),
             pipeline: pipeline.name.clone(),
             source: source.to_owned(),
             sink: pipeline.sink.id().to_owned(),
@@ -107,9 +120,15 @@ impl DeadLetterBuilder {
     /// Builds the dead letter for an event that could not become a record. `now` is stored as the dead letter's time.
     ///
     /// # Errors
-    /// When the source discarded the event's bytes and stubs are not allowed.
+    /// When the source discarded the event's bytes and stubs are not allowed, or when the dead letter must be masked and
+    /// cannot be.
     pub fn build_for_event(&mut self, error: &ProcessError, now: SystemTime) -> Result<DeadLetter, DeadLetterError> {
-        let event: &ChangeEvent = &error.change;
+        let must_mask = self.unmasked == UnmaskedDeadLetter::Halt;
+        if must_mask && error.progress.exposes_values {
+            return Err(DeadLetterError::Unmasked);
+        }
+        let fully_masked = error.progress.fully_masked.as_ref().filter(|_| must_mask);
+        let event: &ChangeEvent = fully_masked.unwrap_or(&error.change);
         let partial_record = &error.partial_record;
         let mut stub = None;
         let (origin, value) = match event.change.underlying_change() {
@@ -142,7 +161,7 @@ impl DeadLetterBuilder {
             }
         };
         let has_bytes = !matches!(event.change, Change::Oversized(_));
-        let context = has_bytes.then(|| EventContext::from_error(error, &value, &self.masks));
+        let context = has_bytes.then(|| EventContext::from_error(error, fully_masked, &value, &self.masks));
         let record = Record {
             topic: Arc::clone(&self.topic),
             key: partial_record.key.clone(),
@@ -287,17 +306,24 @@ impl DeadLetterBuilder {
             .as_ref()
             .map(|metadata| Bytes::from(metadata.event_id.clone()))
             .or(in_header);
+        let (error, target) = match &self.url {
+            Some(url) => (
+                url.hide_constants(why.error.line()),
+                why.target.map(|target| url.describe(&target)),
+            ),
+            None => (why.error.line(), why.target),
+        };
         DeadLetter {
             record,
             reason: why.reason,
             detail: why.detail,
-            error: truncate_string(why.error.line()),
+            error: truncate_string(error),
             pipeline: self.pipeline.clone(),
             source: self.source.clone(),
             sink: self.sink.clone(),
             event_id: event_id.unwrap_or_else(|| Bytes::from(position.clone())),
             position,
-            target: why.target,
+            target,
             time: now,
             attempts: why.attempts,
             origin: None,

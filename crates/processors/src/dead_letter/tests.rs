@@ -20,6 +20,8 @@ fn letters(oversized: OversizedDeadLetter) -> DeadLetterBuilder {
     DeadLetterBuilder {
         topic: Arc::from("events.dead"),
         oversized,
+        unmasked: UnmaskedDeadLetter::Store,
+        url: None,
         pipeline: "orders".to_owned(),
         source: "pg1".to_owned(),
         sink: "k".to_owned(),

@@ -85,7 +85,7 @@ fn find_field_in_dead_letter(letter: &StoredDeadLetter, outbox: &OutboxConfig, p
     let renamed = outbox
         .columns
         .standard_to_custom_names()
-        .find(|(_, renamed)| *renamed == first);
+        .find(|(_, renamed)| renamed.all().any(|name| name == first));
     let standard = match (renamed.map_or(first.as_str(), |(standard, _)| standard), rest) {
         ("event_type", []) => letter.event_type.clone(),
         ("aggregate_type", []) => letter.aggregate_type.clone(),
@@ -103,7 +103,7 @@ fn find_field_in_dead_letter(letter: &StoredDeadLetter, outbox: &OutboxConfig, p
         let (name, _) = outbox
             .additional_headers
             .iter()
-            .find(|(_, header)| header.field().is_some_and(|field| field.name == path.join(".")))?;
+            .find(|(_, header)| header.field().is_some_and(|field| *field.name == path.join(".")))?;
         let value = letter
             .headers
             .iter()

@@ -208,8 +208,7 @@ impl ProcessorChain {
                 let partial_record = self.predict_partial_record(&unencoded.event);
                 let mut error = ProcessError::new(unencoded.event, problem, partial_record);
                 error.progress.unencoded = Some(unencoded.record);
-                self.note_refusing_processor(&mut error, index);
-                Err(error)
+                Err(self.with_refusing_processor(error, index))
             }
         }
     }

@@ -37,6 +37,7 @@ pub(super) fn describe_broken_json(event: &ChangeEvent, problem: &EventProblem) 
 fn fields_that_invalid_json_may_hide(problem: &EventProblem) -> Option<String> {
     match problem {
         EventProblem::NoPayload { field }
+        | EventProblem::NoKey { field }
         | EventProblem::NoAdditionalField { field, .. }
         | EventProblem::NoSinkPayload { field, .. }
         | EventProblem::NoExchange { field }

@@ -48,9 +48,14 @@ pub struct ProcessError {
 /// How far an event came, so that a replay masks nothing twice.
 #[derive(Debug, Default)]
 pub(super) struct ChainProgress {
-    /// The number of the processor that refused it; `None` if it passed all of them.
-    pub(super) processor: Option<usize>,
-    pub(super) mask: MaskFailure,
+    /// The index of the first processor that has not seen it; `None` if all have.
+    pub(super) unused: Option<usize>,
+    /// The rules that have failed, if a mask has refused it. They have changed nothing.
+    pub(super) failed_paths: Vec<EventPath>,
+    /// The event after the remaining masks; `None` if no processor remains.
+    pub(super) fully_masked: Option<ChangeEvent>,
+    /// Whether a mask has failed, so that even the fully masked event may have a value that it hides.
+    pub(super) exposes_values: bool,
     /// The finished record, if only its encoding has failed.
     pub(super) unencoded: Option<Record>,
     /// The id of a mask that changed the event before a schema refused it.
@@ -63,15 +68,6 @@ impl ChainProgress {
             .as_ref()
             .map_or_else(String::new, |id| format!("after masking by the processor `{id}`, "))
     }
-}
-
-/// Records which rules of a mask failed on an event, and whether the mask had already changed the event.
-#[derive(Debug, Default)]
-pub(super) struct MaskFailure {
-    pub(super) failed_paths: Vec<EventPath>,
-    pub(super) has_changed: bool,
-    /// A value that could not be masked was replaced by null.
-    pub(super) has_removed_value: bool,
 }
 
 /// The parts of a record that could be determined, although the whole record could not be built.
@@ -117,19 +113,19 @@ impl ProcessError {
         self.progress.unencoded.as_ref()
     }
 
-    /// Whether a dead letter would have null in place of a value that could not be masked.
-    pub fn has_lost_unmaskable_value(&self) -> bool {
-        self.progress.mask.has_removed_value
+    /// Whether the cause is the pipeline file or a whole table. No error policy applies then, because it would apply to
+    /// every event.
+    pub fn is_fault_of_file(&self) -> bool {
+        matches!(
+            *self.problem,
+            EventProblem::UnfitTable { .. }
+                | EventProblem::MisspeltFilterField { .. }
+                | EventProblem::Misquoted { is_column: true, .. }
+        )
     }
 
     /// How to deliver the event after it became a dead letter; `None` if the dead letter's usual remedy applies.
     pub fn dead_letter_remedy(&self) -> Option<&'static str> {
-        if self.has_lost_unmaskable_value() {
-            return Some(
-                "the dead letter lacks the value that could not be masked: correct the mask, and run `tailpost replay \
-                 --since TIME --id EVENT_ID` while the log or the table has the event",
-            );
-        }
         if self.may_be_caused_by_mask() {
             return Some(MASK_REMEDY);
         }
@@ -141,11 +137,13 @@ impl ProcessError {
     /// The error policy that applies to the failed event.
     pub fn policy(&self, policies: &ErrorPolicies) -> ErrorPolicy {
         match &*self.problem {
+            _ if self.is_fault_of_file() => ErrorPolicy::Halt,
             EventProblem::Updated {
                 on_update: OnUpdate::Halt,
             } => ErrorPolicy::Halt,
             EventProblem::Updated { .. } => ErrorPolicy::Skip,
             EventProblem::OutOfSequence { action, .. } | EventProblem::KeyConflict { action, .. } => match action {
+                BrokenRuleAction::Invalid => policies.invalid,
                 BrokenRuleAction::DeadLetter => ErrorPolicy::DeadLetter,
                 BrokenRuleAction::Halt | BrokenRuleAction::Warn | BrokenRuleAction::Ignore => ErrorPolicy::Halt,
             },
@@ -158,7 +156,7 @@ impl ProcessError {
         match (&*self.problem, self.kind()) {
             (EventProblem::Updated { .. }, _) => "on_update",
             (EventProblem::OutOfSequence { fault, .. }, _) => sequence_policy_config_key(*fault),
-            (EventProblem::KeyConflict { .. }, _) => "on_conflict",
+            (EventProblem::KeyConflict { action, .. }, _) if *action != BrokenRuleAction::Invalid => "on_conflict",
             (_, ProcessErrorKind::Invalid) => "errors.invalid",
             (_, ProcessErrorKind::Unroutable) => "errors.unroutable",
             (_, ProcessErrorKind::Rejected) => "errors.rejected",

@@ -33,6 +33,40 @@ pub enum EventProblem {
     #[error("its library has scheduled the message for later, and tailpost sends every event at once")]
     #[remedy("keep it as a dead letter, and run `tailpost dlq replay` when it is due")]
     Scheduled,
+    #[error("its `{field}` lies ahead, and tailpost sends every event at once")]
+    #[remedy(
+        "write such rows when they are due, as docs/operate/scheduled-events.md shows, or send this one then, with a \
+         restart or `tailpost dlq replay`. If that is a local time, set `time_zone`. If that time does not delay the event, set `columns.due_at: null`"
+    )]
+    DueLater { field: String },
+    #[error("{}", fault.cause())]
+    UnfitTable { fault: Diagnosis },
+    #[error("the event has no text in `{field}`, so the record would have no key and no order")]
+    #[remedy(
+        "fill that field, or correct `key` or `columns.aggregate_id`. To send such events without a key, set `on_missing: skip`"
+    )]
+    NoKey { field: String },
+    #[error("the message {fault}, so it has no key, type or id")]
+    #[remedy(
+        "fix the application; in PostgreSQL, a cast to `json` refuses broken JSON. To send such messages whole, set \
+         `on_missing: skip`"
+    )]
+    AlmostJson { fault: String },
+    #[error("the payload in `{field}` is null, so the record would be a tombstone, which can erase its key's state")]
+    #[remedy("write the payload in the INSERT, or set `tombstone_on_null: true` if null values are meant")]
+    NullPayload { field: String },
+    #[error("the message is not part of a transaction, so the application's change may have rolled back")]
+    #[remedy("pass `true` as the first argument of pg_logical_emit_message, or set `allow_non_transactional: true`")]
+    NotTransactional,
+    #[error("`payload_template` gives broken JSON, because `{field}` is a text without quotes or a document in quotes")]
+    #[remedy("write `${{json:{field}}}`, without quotes")]
+    Misquoted { field: String, is_column: bool },
+    #[error("no event has had `{field}`, which the filter `{filter}` tests, but this one has nearly that name")]
+    #[remedy("correct the name in `where`, or set `optional: true` in the filter")]
+    MisspeltFilterField { filter: String, field: String },
+    #[error("the log lacks the row's `{field}`, which the filter `{filter}` tests")]
+    #[remedy("set binlog_row_image to FULL in the server and the application's connections")]
+    FilterFieldNotLogged { filter: String, field: String },
     #[error("the event lacks the field `{field}`, which the sink's `{key}` needs")]
     #[remedy("add the field, or correct `{key}`")]
     NoSinkPayload { key: &'static str, field: String },
@@ -89,6 +123,11 @@ pub enum EventProblem {
     },
     #[error("`{path}` cannot be masked: {place} is not JSON; expected JSON, or no mask rule for a path inside it")]
     MaskedNotJson { path: String, place: &'static str },
+    #[error(
+        "the mask's rule for `{path}` finds nothing, but the event has such a member deeper inside, or nearly that name"
+    )]
+    #[remedy("add a rule for that member, or set `optional: true` in this rule if the member may stay unmasked")]
+    MaskMissed { path: String },
 
     #[error("there is no schema of version `{version}` for {event}")]
     #[remedy("add the schema, or set `on_missing_schema: allow`")]
@@ -146,6 +185,7 @@ pub enum EventProblem {
         "an earlier event had the same idempotency key in {fields} but a different payload: expected a new key for a \
          new payload (`unique.on_conflict`)"
     )]
+    #[remedy("fix the application, or set `unique.on_conflict: warn` to send such events")]
     KeyConflict { fields: String, action: BrokenRuleAction },
 
     #[error("the outbox row was updated, but only an INSERT is an event, so the update is not published")]
@@ -324,6 +364,16 @@ impl EventProblem {
             | Self::PayloadNotText
             | Self::IllegalAttribute { .. }
             | Self::Scheduled
+            | Self::DueLater { .. }
+            | Self::UnfitTable { .. }
+            | Self::NoKey { .. }
+            | Self::AlmostJson { .. }
+            | Self::NullPayload { .. }
+            | Self::NotTransactional
+            | Self::Misquoted { .. }
+            | Self::MisspeltFilterField { .. }
+            | Self::FilterFieldNotLogged { .. }
+            | Self::MaskMissed { .. }
             | Self::NoNewRow
             | Self::Unreadable { .. }
             | Self::KeyNotLogged { .. }

@@ -10,6 +10,7 @@ use std::borrow::Cow;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use tailpost_config::pipeline::FieldNames;
 use tailpost_config::syntax::template::ROW_ORIGIN_FIELDS;
 use tailpost_core::row::{CellValue, Column, ColumnKind, Row, Table};
 use tailpost_json as json;
@@ -230,8 +231,12 @@ pub(super) struct FieldRegistry {
     /// Field names that contain dots, each with the nested path to use if the event has no field with exactly that
     /// name.
     dotted: Vec<(FieldSlot, FieldPath)>,
+    /// The slots of settings that list several names, each with the slots of those names.
+    lists: Vec<(FieldSlot, Vec<FieldSlot>)>,
+    /// Whether any slot is in `dotted` or in `lists`.
+    has_indirect_slots: bool,
     /// Standard names, each with the field that a path starts at if the event has no field with the standard name.
-    aliases: Vec<(&'static str, FieldSlot)>,
+    aliases: Vec<(String, FieldSlot)>,
     /// The table that `columns` refers to. It is kept alive because tables are compared by address.
     table: Option<Arc<Table>>,
     /// Whether events have the [`ROW_ORIGIN_FIELDS`].
@@ -268,14 +273,42 @@ impl FieldRegistry {
             let steps: Vec<String> = name.split('.').map(str::to_owned).collect();
             let path = self.register_path(&steps);
             self.dotted.push((slot, FieldPath { fallback: None, ..path }));
+            self.has_indirect_slots = true;
         }
         slot
     }
 
-    /// Lets the paths that are registered from now on use `alias` for the field `name`.
-    pub(super) fn register_alias(&mut self, alias: &'static str, name: &str) {
-        let slot = self.register_name_or_dotted_path(name);
-        self.aliases.push((alias, slot));
+    /// Like [`Self::register_name_or_dotted_path`], for the first of the names whose field is not null.
+    pub(super) fn register_names(&mut self, names: &FieldNames) -> FieldSlot {
+        if !names.is_list() {
+            return self.register_name_or_dotted_path(names);
+        }
+        let slots = names
+            .all()
+            .map(|name| self.register_name_or_dotted_path(name))
+            .collect();
+        // Messages put a slot's name between backticks.
+        let slot = self.register_name(&Vec::from_iter(names.all().cloned()).join("` or `"));
+        self.lists.push((slot, slots));
+        self.has_indirect_slots = true;
+        slot
+    }
+
+    /// Whether the table that was resolved last has the slot's column, or one of its list.
+    pub(super) fn has_column(&self, slot: FieldSlot) -> bool {
+        let mut slots = self.listed_slots(slot).unwrap_or_default().iter().chain([&slot]);
+        slots.any(|slot| self.column_index(*slot).is_some())
+    }
+
+    fn listed_slots(&self, slot: FieldSlot) -> Option<&[FieldSlot]> {
+        let (_, slots) = self.lists.iter().find(|(list, _)| *list == slot)?;
+        Some(slots)
+    }
+
+    /// Lets the paths that are registered from now on use `alias` for the field with these names.
+    pub(super) fn register_alias(&mut self, alias: &str, names: &FieldNames) {
+        let slot = self.register_names(names);
+        self.aliases.push((alias.to_owned(), slot));
     }
 
     pub(super) fn names(&self) -> &[String] {
@@ -293,14 +326,18 @@ impl FieldRegistry {
         if origin.is_some() {
             self.row_origin = Some(Default::default());
         }
+        let own = self.register_name(first);
+        let fallback = self
+            .aliases
+            .iter()
+            .find(|(alias, _)| alias == first)
+            .map(|(_, slot)| *slot);
+        // A column with the standard name wins over the alias, unless it is one of the alias's names.
+        let list = fallback.filter(|slot| self.listed_slots(*slot).is_some_and(|slots| slots.contains(&own)));
         FieldPath {
             origin,
-            slot: self.register_name(first),
-            fallback: self
-                .aliases
-                .iter()
-                .find(|(alias, _)| *alias == first)
-                .map(|(_, slot)| *slot),
+            slot: list.unwrap_or(own),
+            fallback,
             rest: rest.to_vec(),
         }
     }
@@ -428,12 +465,36 @@ impl<'a> EventFields<'a> {
     #[inline(never)]
     pub(super) fn field(&self, slot: FieldSlot) -> FieldValue<'a> {
         match self {
-            Self::Cells { names, .. } if !names.dotted.is_empty() => self.field_by_dotted_name(names, slot),
-            Self::Members { names, .. } | Self::None { names: Some(names) } if names.row_origin.is_some() => {
-                self.member_or_origin(names, slot)
+            Self::Cells { names, .. } | Self::Members { names, .. } | Self::None { names: Some(names) }
+                if names.has_indirect_slots =>
+            {
+                self.indirect_field(names, self.choose_listed_slot(names, slot))
             }
             _ => self.top_level_field(slot),
         }
+    }
+
+    fn indirect_field(&self, names: &FieldRegistry, slot: FieldSlot) -> FieldValue<'a> {
+        match self {
+            Self::Cells { .. } => self.field_by_dotted_name(names, slot),
+            Self::Members { .. } | Self::None { .. } => self.member_or_origin(names, slot),
+        }
+    }
+
+    /// The first slot of a list that has a value, or else one that is empty or null. Any other slot stays as it is.
+    /// MySQL fills a new column that is NOT NULL with empty texts.
+    fn choose_listed_slot(&self, names: &FieldRegistry, slot: FieldSlot) -> FieldSlot {
+        let slots = names.listed_slots(slot).unwrap_or_default().iter().copied();
+        let fields = slots.map(|slot| (slot, self.indirect_field(names, slot)));
+        let present = fields.filter(|(_, field)| *field != FieldValue::Missing);
+        present
+            .min_by_key(|(_, field)| {
+                (
+                    field.is_null(),
+                    matches!(field, FieldValue::Cell { text, .. } if text.is_empty()),
+                )
+            })
+            .map_or(slot, |(slot, _)| slot)
     }
 
     #[cold]
@@ -500,7 +561,12 @@ impl<'a> EventFields<'a> {
         let Self::Cells { names, table, .. } = self else {
             return None;
         };
-        Some((table, table.columns.get(names.column_index(slot)?)?))
+        Some((
+            table,
+            table
+                .columns
+                .get(names.column_index(self.choose_listed_slot(names, slot))?)?,
+        ))
     }
 
     /// Whether the path starts at a column whose value the log does not contain.
@@ -508,9 +574,11 @@ impl<'a> EventFields<'a> {
         let Self::Cells { names, row, old, .. } = self else {
             return false;
         };
-        let column = names.column_index(path.slot);
-        let value = column.and_then(|column| cell_or_old_value(row, *old, column));
-        matches!(value, Some(CellValue::Unchanged | CellValue::Absent))
+        let slot = self.choose_listed_slot(names, path.slot);
+        let slots = names.listed_slots(slot).unwrap_or_default().iter().chain([&slot]);
+        slots
+            .filter_map(|slot| cell_or_old_value(row, *old, names.column_index(*slot)?))
+            .any(|value| matches!(value, CellValue::Unchanged | CellValue::Absent))
     }
 }
 

@@ -9,8 +9,9 @@
 //! - A condition counts as true if the log lacks the value, so that no wanted change is lost. Examples are a value that
 //!   an UPDATE left unchanged, and a column outside the replica identity or row image. A condition is also true if the
 //!   field cannot be converted to text.
-//! - A column that a table does not have counts as missing in every row. This is logged once, unless the test is
-//!   `exists: false`.
+//! - An outbox row is an event of its own, so it is invalid if the log lacks such a value.
+//! - A column that a table does not have counts as missing in every row, unless the table guard halts for it.
+//! - A member that no event has had yet halts the pipeline if an event has nearly its name.
 //! - Outbox events always pass, unless the pipeline file applies the filter to them too.
 
 mod number;
@@ -18,17 +19,18 @@ mod number;
 use std::cmp::Ordering;
 use std::sync::Arc;
 
-use tailpost_config::pipeline;
 use tailpost_config::pipeline::{Comparison, FieldTest, FilterLiteral, KeptTables, MatchMode};
 use tailpost_config::syntax::pattern::OutboxPattern;
-use tailpost_core::event::{ChangeEvent, Operation, SelectedAs};
+use tailpost_config::{is_nearly_equal, pipeline};
+use tailpost_core::event::{Change, ChangeEvent, Operation, SelectedAs};
+use tailpost_core::row::CellValue;
 use tailpost_core::skip::SkipReason;
 
 use super::field::lookup::{ChangeFieldRef, FieldLookup, FieldLookupResult};
 use super::field::{FieldRegistry, FieldText, FieldValue};
 use super::inspected_change::InspectedChange;
-use super::unknown_columns::{UnknownColumn, UnknownColumns};
-use super::{ProcessError, ProcessEvent, ProcessOutcome, StepOutcome};
+use super::similar_members::{any_member, is_nearly_at};
+use super::{EventProblem, PartialRecord, ProcessError, ProcessEvent, ProcessOutcome, StepOutcome};
 
 /// A processor of type `filter`.
 #[derive(Debug)]
@@ -44,7 +46,8 @@ pub(super) struct FilterProcessor {
     names: FieldRegistry,
     conditions: Vec<CompiledCondition>,
     match_mode: MatchMode,
-    unknown: UnknownColumns,
+    /// The paths of the tested fields that no event has had yet.
+    unseen: Vec<Vec<String>>,
     /// Whether the last event was dropped, and its table lacks a column that a condition needs.
     pub(super) has_dropped_unseen: bool,
 }
@@ -58,8 +61,26 @@ struct CompiledCondition {
 }
 
 impl FilterProcessor {
-    pub(super) fn new(config: &pipeline::FilterConfig, source_id: &str) -> Self {
+    /// A test follows a rename: if one of the `processors` lists its field, the list's other names stand in for that field.
+    pub(super) fn new(
+        config: &pipeline::FilterConfig,
+        source_id: &str,
+        processors: &[pipeline::ProcessorConfig],
+    ) -> Self {
         let mut names = FieldRegistry::default();
+        let list_of = |name: &String| {
+            let outboxes = processors.iter().filter_map(pipeline::ProcessorConfig::as_outbox);
+            let mut lists = outboxes.flat_map(pipeline::OutboxConfig::name_lists);
+            lists.find_map(|list| list.starting_with(name).filter(|_| config.outboxes))
+        };
+        for name in config.conditions.iter().filter_map(|condition| condition.field.first()) {
+            if let Some(list) = list_of(name) {
+                names.register_alias(name, &list);
+            }
+        }
+        let unlisted = config
+            .expected_fields()
+            .filter(|path| path.first().and_then(list_of).is_none());
         let conditions = config.conditions.iter().map(|condition| CompiledCondition {
             place: ChangeFieldRef::new(&condition.field, &mut names),
             name: condition.field.join("."),
@@ -76,14 +97,9 @@ impl FilterProcessor {
             conditions: conditions.collect(),
             names,
             match_mode: config.demand,
-            unknown: UnknownColumns::default(),
+            unseen: unlisted.map(<[String]>::to_vec).collect(),
             has_dropped_unseen: false,
         }
-    }
-
-    /// The columns that were found missing from their tables since the last call.
-    pub(super) fn take_unknown_columns(&mut self) -> Vec<UnknownColumn> {
-        self.unknown.take_unreported()
     }
 
     /// The names of the message members and columns that this filter reads.
@@ -120,19 +136,60 @@ impl FilterProcessor {
         is_kept && self.operations.as_ref().is_none_or(is_asked_for) && self.meets_conditions(subject)
     }
 
-    fn outbox_lacks_filtered_column(&self, event: &ChangeEvent) -> bool {
-        let Some((table, _)) = event
-            .change
-            .inserted_row()
-            .filter(|_| event.selection == SelectedAs::Outbox)
-        else {
-            return false;
-        };
+    /// Whether the event, which was tested last, is a row without a column that it needs to pass.
+    pub(super) fn lacks_tested_column(&self, event: &ChangeEvent) -> bool {
+        let Change::Row(row) = &event.change else { return false };
         let needed = self.conditions.iter().filter(|it| !passes_for_missing_field(&it.test));
-        self.names.has_resolved_columns_of(table)
+        self.names.has_resolved_columns_of(&row.table)
             && needed
                 .filter_map(|it| it.place.column_slot())
-                .any(|slot| self.names.column_index(slot).is_none())
+                .any(|slot| !self.names.has_column(slot))
+    }
+
+    /// The reason why the conditions cannot decide about this event.
+    fn find_problem(&mut self, event: &ChangeEvent) -> Option<EventProblem> {
+        let subject = self.change_if_filter_applies(event)?;
+        let filter = || self.id.to_string();
+        if let (InspectedChange::Row(change), SelectedAs::Outbox) = (subject, event.selection)
+            && change
+                .after
+                .as_ref()
+                .is_some_and(|row| row.values.contains(&CellValue::Absent))
+        {
+            self.names.resolve_columns_if_new_table(&change.table);
+            let places = FieldLookup::for_row(&self.names, &self.source_id, change);
+            if let Some(condition) = self
+                .conditions
+                .iter()
+                .find(|it| places.find(&it.place) == FieldLookupResult::NotLogged)
+            {
+                return Some(EventProblem::FilterFieldNotLogged {
+                    filter: filter(),
+                    field: condition.name.clone(),
+                });
+            }
+        }
+        let mut misspelt = None;
+        self.unseen.retain(|names| {
+            let mut has_similar = false;
+            let is_seen = any_member(
+                event,
+                |column| names.len() > 1 && names[0] == column,
+                |path, _| {
+                    let is_similar = !path.contains(&None) && is_nearly_at(path, names.iter(), is_nearly_equal);
+                    has_similar |= is_similar;
+                    is_similar && path.iter().flatten().eq(names)
+                },
+            );
+            if has_similar && !is_seen {
+                misspelt = Some(names.join("."));
+            }
+            !is_seen
+        });
+        Some(EventProblem::MisspeltFilterField {
+            field: misspelt?,
+            filter: filter(),
+        })
     }
 
     fn meets_conditions(&mut self, subject: InspectedChange<'_>) -> bool {
@@ -141,17 +198,7 @@ impl FilterProcessor {
         }
         let places = match subject {
             InspectedChange::Row(row) => {
-                if self.names.resolve_columns_if_new_table(&row.table) {
-                    // A missing column deserves a warning if its condition would drop every row of the table. Otherwise
-                    // it deserves a warning only if the filter names this table.
-                    let is_of_table = !self.tables.is_empty();
-                    let asked = self.conditions.iter().filter(|it| !is_absence_test(&it.test));
-                    let asked = asked.filter_map(|it| {
-                        let is_meant = is_of_table || !passes_for_missing_field(&it.test);
-                        Some((it.place.column_slot()?, it.name.as_str(), is_meant))
-                    });
-                    self.unknown.note_missing_columns(&self.names, &row.table, asked);
-                }
+                self.names.resolve_columns_if_new_table(&row.table);
                 FieldLookup::for_row(&self.names, &self.source_id, row)
             }
             InspectedChange::Message(message) => FieldLookup::for_message(&self.names, &self.source_id, message),
@@ -170,11 +217,14 @@ impl FilterProcessor {
 impl ProcessEvent for FilterProcessor {
     /// Drops the events that fail the filter, and passes all other events on.
     fn process(&mut self, event: ChangeEvent) -> Result<StepOutcome, ProcessError> {
+        if let Some(problem) = self.find_problem(&event) {
+            return Err(ProcessError::new(event, problem, PartialRecord::default()));
+        }
         if self.keeps_event(&event) {
             return Ok(StepOutcome::Pass(event));
         }
         self.taken += 1;
-        self.has_dropped_unseen = self.outbox_lacks_filtered_column(&event);
+        self.has_dropped_unseen = event.selection == SelectedAs::Outbox && self.lacks_tested_column(&event);
         Ok(StepOutcome::Done(ProcessOutcome::Skip(SkipReason::Filtered)))
     }
 }
@@ -182,11 +232,6 @@ impl ProcessEvent for FilterProcessor {
 /// Whether the test passes for a missing field, so that a missing column causes no rows to be dropped.
 fn passes_for_missing_field(test: &FieldTest) -> bool {
     evaluate_field_test(test, FieldLookupResult::Field(FieldValue::Missing)) == Some(true)
-}
-
-/// Whether the test is `exists: false`. With this test, a table that lacks the column is not a mistake.
-fn is_absence_test(test: &FieldTest) -> bool {
-    matches!(test, FieldTest::Exists(false))
 }
 
 /// Applies a test to a field. Returns `None` if the log lacks the value or the value cannot be converted to text.

@@ -11,6 +11,7 @@ use crate::tests::sample::*;
 
 fn filter() -> pipeline::FilterConfig {
     pipeline::FilterConfig {
+        is_optional: false,
         id: "filter".to_owned(),
         tables: Vec::new(),
         outboxes: false,
@@ -241,7 +242,7 @@ fn a_change_is_kept_if_the_tested_value_is_not_logged() {
             ("before.status", change(Operation::Update, None, Some(cells(text("x"))))),
             ("status", change(Operation::Delete, None, None)),
         ] {
-            let mut filter = FilterProcessor::new(&by(field, test.clone()), "pg1");
+            let mut filter = FilterProcessor::new(&by(field, test.clone()), "pg1", &[]);
             assert!(filter.keeps_event(&event), "{field} {test:?}");
         }
     }
@@ -249,11 +250,11 @@ fn a_change_is_kept_if_the_tested_value_is_not_logged() {
     let not_text = || insert(CellValue::Text(Bytes::from_static(b"\xff")));
     for test in [equals("x"), differs("x"), whole("x"), FieldTest::Exists(true)] {
         assert!(
-            FilterProcessor::new(&by("status", test.clone()), "pg1").keeps_event(&not_text()),
+            FilterProcessor::new(&by("status", test.clone()), "pg1", &[]).keeps_event(&not_text()),
             "{test:?}"
         );
     }
-    assert!(!FilterProcessor::new(&by("status", FieldTest::Exists(false)), "pg1").keeps_event(&not_text()));
+    assert!(!FilterProcessor::new(&by("status", FieldTest::Exists(false)), "pg1", &[]).keeps_event(&not_text()));
     // The value is known if the old row has it.
     let event = change(
         Operation::Update,
@@ -457,45 +458,4 @@ fn dropped_changes_are_counted_for_their_filter() {
         .map(|(id, count)| (id.to_string(), count))
         .collect();
     assert_eq!(counts, [("paid".to_owned(), 2), ("outbox".to_owned(), 0)]);
-}
-
-/// A misspelt column name would filter out every change of the table.
-#[test]
-fn an_unknown_filter_column_is_reported_once() {
-    let mut chain = chain_of(by("sttaus.state", equals("new")));
-    for unknown in [&["sttaus.state"][..], &[]] {
-        chain.process(insert(text("new"))).unwrap();
-        let (id, _, columns) = chain.take_unknown_columns().next().unwrap();
-        assert_eq!(&*id, "filter");
-        assert_eq!(
-            columns.iter().map(|column| column.path.as_str()).collect::<Vec<_>>(),
-            unknown
-        );
-        assert!(columns.iter().all(|column| column.is_meant));
-    }
-    // The cases include a field that every change has, a column that is expected to be absent, and tests that drop
-    // nothing.
-    let none_of = |or_missing| FieldTest::NoneOf {
-        of: vec![literal("new")],
-        or_missing,
-    };
-    for tables in [Vec::new(), vec![pattern("orders")]] {
-        let of_table = !tables.is_empty();
-        for (field, test, told) in [
-            ("op", equals("u"), None),
-            ("deleted_at", FieldTest::Exists(false), None),
-            ("deleted_at", differs("new"), Some(of_table)),
-            ("deleted_at", none_of(true), Some(of_table)),
-            ("deleted_at", none_of(false), Some(true)),
-            ("deleted_at", FieldTest::Exists(true), Some(true)),
-        ] {
-            let mut chain = chain_of(pipeline::FilterConfig {
-                tables: tables.clone(),
-                ..by(field, test)
-            });
-            chain.process(insert(text("new"))).unwrap();
-            let (_, _, columns) = chain.take_unknown_columns().next().unwrap();
-            assert_eq!(columns.first().map(|column| column.is_meant), told, "{field}");
-        }
-    }
 }

@@ -12,16 +12,15 @@
 //! - In an envelope, a payload of unknown type (a text or binary column, or a message that is not an object) is
 //!   embedded as JSON if it parses as JSON. Otherwise it becomes a JSON string.
 
-mod broken_messages;
+mod almost_json;
 mod connect_json;
 mod debezium;
+mod due_time;
 mod duplicate_ids;
 mod field_headers;
 mod id_scope;
 mod idempotency;
 mod library_envelope;
-mod misquoted_fields;
-mod missing_key;
 mod noted_outboxes;
 mod payload;
 mod record_parts;
@@ -31,15 +30,13 @@ mod stored_headers;
 use std::convert::Infallible;
 use std::sync::Arc;
 
-use broken_messages::BrokenMessages;
 use connect_json::SchemaEnvelope;
 use debezium::{DebeziumColumnReader, DebeziumValueWrapper, build_fixed_headers};
+use due_time::DueTimeCheck;
 use duplicate_ids::DuplicateIdDetector;
 use field_headers::TraceColumn;
 pub(super) use id_scope::EventIdNamespaces;
 use idempotency::IdempotencyHeader;
-use misquoted_fields::MisquotedFieldDetector;
-use missing_key::KeylessEventTracker;
 use noted_outboxes::NotedOutboxes;
 use payload::PayloadEncoder;
 use record_parts::{ColumnSlots, FormedField, HeaderMapping, KeySource, RecordMapping, register_required_fields};
@@ -64,8 +61,9 @@ use super::routing::exchange::ExchangeTemplate;
 use super::routing::ordering::CompiledOrdering;
 use super::routing::topic::{ProcessorTopic, SinkTopic, TopicNameBuilder, TopicResolver};
 use super::routing::url::UrlTemplate;
-use super::template::{CompiledTemplate, sink_payload};
-use super::{ProcessEvent, ProcessOutcome, SinkRecordSettings, SinkTarget, StepOutcome, UnknownColumn};
+use super::template::CompiledTemplate;
+use super::template::sink_payload::PayloadTemplate;
+use super::{ProcessEvent, ProcessOutcome, SinkRecordSettings, SinkTarget, StepOutcome};
 
 /// A processor of type `outbox`.
 #[derive(Debug)]
@@ -89,17 +87,17 @@ pub(crate) struct OutboxProcessor {
     payload_form: Option<PayloadEncoder>,
     value_wrapper: Option<DebeziumValueWrapper>,
     /// The sink's template for the value, which replaces the payload and the envelope.
-    payload_template: Option<CompiledTemplate<OutboxField>>,
-    misquoted_fields: MisquotedFieldDetector,
+    payload_template: Option<PayloadTemplate<OutboxField>>,
     envelope: EnvelopeWriter,
     /// `None` unless the sink encodes this processor's records.
     schema_fields: Option<SchemaSelectorFields>,
-    missing_keys: KeylessEventTracker,
-    pub(super) broken_messages: BrokenMessages,
+    /// The outboxes whose events lacked the aggregate id for their key.
+    keyless: NotedOutboxes,
+    due_time: DueTimeCheck,
     /// `None` with a library's layout: a library may send one message to several destinations under one id.
     duplicate_ids: Option<DuplicateIdDetector>,
-    /// The outboxes that gave a null value; `None` if the pipeline file asks for tombstones.
-    null_values: Option<NotedOutboxes>,
+    permits_null_values: bool,
+    permits_non_transactional: bool,
     library: Option<pipeline::TableLayout>,
 }
 
@@ -127,9 +125,7 @@ impl OutboxDestinationResolver {
             own,
             sink: SinkTopic::new(topic, sink.has_tables, names),
             sink_key: sink.naming.key,
-            column: config
-                .topic_column()
-                .map(|name| names.register_name_or_dotted_path(name)),
+            column: config.topic_column().map(|name| names.register_names(&name)),
             default_topic: config.default_topic.clone(),
             strict: config.strict,
             names: TopicNameBuilder::for_sink(sink.naming),
@@ -193,20 +189,21 @@ fn register_outbox_column_names(
 ) -> ColumnSlots {
     let headers = config.columns.headers.as_ref();
     ColumnSlots {
-        payload: names.register_name_or_dotted_path(match sink.payload {
-            SinkPayloadSource::Field(name) => name,
-            SinkPayloadSource::Usual | SinkPayloadSource::Template(_) => &config.columns.payload.name,
-        }),
+        payload: match sink.payload {
+            SinkPayloadSource::Field(name) => names.register_name_or_dotted_path(name),
+            SinkPayloadSource::Usual | SinkPayloadSource::Template(_) => {
+                names.register_names(&config.columns.payload.name)
+            }
+        },
         is_payload_base64: *sink.payload == SinkPayloadSource::Usual
             && config.columns.payload.form == FieldForm::Base64,
-        aggregate_type: names.register_name_or_dotted_path(&config.columns.aggregate_type),
-        aggregate_id: names.register_name_or_dotted_path(&config.columns.aggregate_id),
-        event_type: names.register_name_or_dotted_path(&config.columns.event_type),
-        event_id: config
-            .columns
-            .event_id
-            .name()
-            .map(|name| names.register_name_or_dotted_path(name)),
+        aggregate_type: names.register_names(&config.columns.aggregate_type),
+        aggregate_id: names.register_names(&config.columns.aggregate_id),
+        event_type: names.register_names(&config.columns.event_type),
+        event_id: match config.columns.event_id.written_names() {
+            Some(written) => Some(names.register_names(written)),
+            None => config.columns.event_id.name().map(|name| names.register_name(name)),
+        },
         document_id: config
             .reads_documents
             .then(|| names.register_name_or_dotted_path(MongodbSourceConfig::KEY)),
@@ -219,17 +216,12 @@ fn register_outbox_column_names(
                 .map(|name| names.register_name_or_dotted_path(name)),
         ),
         is_default_id: config.columns.event_id == EventIdField::Default,
-        timestamp: config.columns.timestamp.as_ref().map(|column| {
-            (
-                names.register_name_or_dotted_path(&column.name),
-                config.timestamp_unit_and_zone(),
-            )
-        }),
-        partition: config
+        timestamp: config
             .columns
-            .partition
+            .timestamp
             .as_ref()
-            .map(|name| names.register_name_or_dotted_path(name)),
+            .map(|column| (names.register_names(&column.name), config.timestamp_unit_and_zone())),
+        partition: config.columns.partition.as_ref().map(|name| names.register_names(name)),
         headers: headers.map(|headers| FormedField::new(&headers.values, names)),
         header_names: headers
             .and_then(|headers| headers.names.as_ref())
@@ -238,7 +230,7 @@ fn register_outbox_column_names(
             .columns
             .trace
             .as_ref()
-            .map(|name| TraceColumn::new(names.register_name_or_dotted_path(name))),
+            .map(|name| TraceColumn::new(names.register_names(name))),
         retry: if sink.retries {
             RetryFieldSlots::new(&config.columns.retry, names)
         } else {
@@ -253,7 +245,7 @@ fn build_header_mapping(config: &pipeline::OutboxConfig, names: &mut FieldRegist
         let name = Arc::<str>::from(name.as_str());
         match header {
             AdditionalHeader::Field(field) if field.form == FieldForm::Text => {
-                additional.push((name, names.register_name_or_dotted_path(&field.name)));
+                additional.push((name, names.register_names(&field.name)));
             }
             AdditionalHeader::Field(field) => binary.push((name, FormedField::new(field, names))),
             AdditionalHeader::Template(template) => {
@@ -316,12 +308,11 @@ impl OutboxProcessor {
         };
         let target = OutboxDestinationResolver::new(config, sink, own, &mut names);
         let payload_template = match sink.payload {
-            SinkPayloadSource::Template(template) => Some(CompiledTemplate::new(template, |path| {
+            SinkPayloadSource::Template(template) => Some(PayloadTemplate::new(template, |path| {
                 OutboxField::new(path, &mut names)
             })),
             SinkPayloadSource::Usual | SinkPayloadSource::Field(_) => None,
         };
-        let misquoted_fields = MisquotedFieldDetector::new(sink.payload, &mut names);
         let headers = build_header_mapping(config, &mut names);
         let idempotency = config
             .idempotency
@@ -336,6 +327,7 @@ impl OutboxProcessor {
             OnMissing::Reject => register_required_fields(config, &mut names),
         };
         let schema_fields = SchemaSelectorFields::new(sink.encoding, config, &mut names);
+        let due_time = DueTimeCheck::new(config, &mut names);
         let mapping = RecordMapping {
             names,
             columns,
@@ -350,6 +342,9 @@ impl OutboxProcessor {
             keep_empty_key: config.keep_empty_key,
             demanded,
             strict: config.strict,
+            permits_missing_fields: config.permits_missing_fields,
+            names_aggregate_id: config.columns.written_keys.contains(&"aggregate_id")
+                && !config.columns.aggregate_id.contains('.'),
             needs_payload: payload_template.is_none(),
         };
         Self {
@@ -367,13 +362,13 @@ impl OutboxProcessor {
             payload_form,
             value_wrapper,
             payload_template,
-            misquoted_fields,
             envelope,
             schema_fields,
-            missing_keys: KeylessEventTracker::default(),
-            broken_messages: BrokenMessages::default(),
+            keyless: NotedOutboxes::default(),
+            due_time,
             duplicate_ids: config.layout.is_none().then(DuplicateIdDetector::default),
-            null_values: (!config.tombstone_on_empty).then(NotedOutboxes::default),
+            permits_null_values: config.tombstone_on_null || config.tombstone_on_empty,
+            permits_non_transactional: config.allow_non_transactional,
             library: config.layout,
         }
     }
@@ -387,13 +382,11 @@ impl OutboxProcessor {
         std::mem::take(&mut self.taken)
     }
 
-    /// The outboxes whose events lacked the key's field since the last call.
-    pub(super) fn take_missing_key_fields(&mut self) -> Vec<UnknownColumn> {
-        self.missing_keys.take_unreported_missing_key_fields()
-    }
-
-    pub(super) fn take_misquoted_fields(&mut self) -> Vec<UnknownColumn> {
-        self.misquoted_fields.take_unreported()
+    /// The outboxes whose events lacked the aggregate id since the last call, each with the name of that field.
+    pub(super) fn take_outboxes_without_key(&mut self) -> Vec<(String, String)> {
+        let field = self.mapping.names.name(self.mapping.columns.aggregate_id);
+        let outboxes = self.keyless.take_unreported().into_iter();
+        outboxes.map(|outbox| (outbox, field.to_owned())).collect()
     }
 
     pub(super) fn allow_reused_ids(&mut self) {
@@ -404,12 +397,6 @@ impl OutboxProcessor {
     pub(super) fn take_outboxes_with_duplicate_ids(&mut self) -> Vec<String> {
         let detector = self.duplicate_ids.as_mut();
         detector.map_or_else(Vec::new, DuplicateIdDetector::take_outboxes_with_duplicate_ids)
-    }
-
-    /// The outboxes that gave their first null value since the last call.
-    pub(super) fn take_outboxes_with_null_values(&mut self) -> Vec<String> {
-        let outboxes = self.null_values.as_mut();
-        outboxes.map_or_else(Vec::new, NotedOutboxes::take_unreported)
     }
 
     /// The event's id, if this processor made the record. The id is then the record's first header.
@@ -431,7 +418,7 @@ impl OutboxProcessor {
     }
 
     /// The event's message or inserted row; `None` if the event does not belong to this processor's outboxes.
-    fn matching_outbox_change<'a>(&self, event: &'a ChangeEvent) -> Option<OutboxChange<'a>> {
+    pub(super) fn matching_outbox_change<'a>(&self, event: &'a ChangeEvent) -> Option<OutboxChange<'a>> {
         let change = OutboxChange::from_event(event)?;
         let is_taken = match change {
             OutboxChange::Message(message) => {
@@ -462,9 +449,30 @@ impl OutboxProcessor {
         self.tables.is_empty() || self.tables.iter().any(matches)
     }
 
+    /// Refuses a message that may stand for no committed change, or that has lost its fields.
+    fn require_whole_message(
+        &self,
+        event: &ChangeEvent,
+        message: &LogMessage,
+        fields: &EventFields<'_>,
+    ) -> Result<(), EventProblem> {
+        if event.position.is_outside_transaction() && !self.permits_non_transactional {
+            return Err(EventProblem::NotTransactional);
+        }
+        if !matches!(fields, EventFields::None { .. }) || self.mapping.permits_missing_fields {
+            return Ok(());
+        }
+        let fault = almost_json::describe_fault(&message.content, &self.mapping);
+        fault.map_or(Ok(()), |fault| Err(EventProblem::AlmostJson { fault }))
+    }
+
     fn build_record(&mut self, event: &ChangeEvent, change: OutboxChange<'_>) -> Result<Record, EventProblem> {
         self.mapping.resolve_origin(change);
         let (fields, payload) = self.mapping.fields_and_payload(change)?;
+        if let OutboxChange::Message(message) = change {
+            self.require_whole_message(event, message, &fields)?;
+        }
+        self.due_time.require_due(event, &fields, &self.mapping.names)?;
         let decoded = self.mapping.decode_payload(payload)?;
         let payload = decoded.as_ref().map_or(payload, FieldValue::Binary);
         let text = |slot| self.mapping.field_text(&fields, slot);
@@ -493,10 +501,7 @@ impl OutboxProcessor {
         let mut beside = HeaderList::new();
         let value = match (&self.payload_template, &self.payload_form) {
             (Some(template), _) => {
-                self.misquoted_fields.inspect(change, &fields);
-                let value = Some(sink_payload::render_payload_template(template, |place| {
-                    place.find(&fields, facts)
-                })?);
+                let value = Some(template.render(event, |place| place.find(&fields, facts))?);
                 self.envelope
                     .add_headers_for_unwrapped_payload(event, outbox, value.as_ref(), &mut beside)?;
                 value
@@ -518,6 +523,10 @@ impl OutboxProcessor {
             }
             (None, None) => self.envelope.encode_outbox_event(event, outbox(), &mut beside)?,
         };
+        if value.is_none() && !self.permits_null_values {
+            let field = self.mapping.names.name(self.mapping.columns.payload).to_owned();
+            return Err(EventProblem::NullPayload { field });
+        }
         let (mut headers, aggregate_id) = self.mapping.build_headers(event, &fields, texts, text)?;
         if !beside.is_empty() {
             headers.append(&mut beside);
@@ -525,14 +534,8 @@ impl OutboxProcessor {
         self.mapping
             .push_idempotency_and_context_headers(&fields, &mut headers)?;
         let key = self.mapping.build_key(&fields, facts, aggregate_id)?;
-        if key.is_none() {
-            self.missing_keys.note_event_without_key(change, &self.mapping, &fields);
-        }
-        if let (EventFields::None { .. }, OutboxChange::Message(message)) = (&fields, change) {
-            self.broken_messages.note_if_broken_json(message);
-        }
-        if let (None, Some(outboxes)) = (&value, &mut self.null_values) {
-            outboxes.note(change);
+        if key.is_none() && self.mapping.lacks_default_key(&fields) {
+            self.keyless.note(change);
         }
         let by_key = matches!(self.metadata_ordering, Some(CompiledOrdering::Key));
         let metadata = metadata.map(|metadata| {

@@ -46,6 +46,9 @@ pub(super) struct RecordMapping {
     /// The additional fields that an event must have, each with a description of its use for the error message.
     pub(super) demanded: Vec<(String, FieldSlot)>,
     pub(super) strict: bool,
+    pub(super) permits_missing_fields: bool,
+    /// Whether the pipeline file names a top-level field as the aggregate id.
+    pub(super) names_aggregate_id: bool,
     /// Whether an event must have the payload's field.
     pub(super) needs_payload: bool,
 }
@@ -66,7 +69,7 @@ pub(super) struct FormedField {
 impl FormedField {
     pub(super) fn new(source: &FieldSource, names: &mut FieldRegistry) -> Self {
         Self {
-            slot: names.register_name_or_dotted_path(&source.name),
+            slot: names.register_names(&source.name),
             form: source.form,
         }
     }
@@ -197,9 +200,9 @@ pub(super) fn register_required_fields(
 ) -> Vec<(String, FieldSlot)> {
     let of_header = |header: &str| format!("the header `{header}`");
     let headers = config.additional_headers.iter();
-    let headers = headers.filter_map(|(name, header)| Some((of_header(name), &header.field()?.name)));
+    let headers = headers.filter_map(|(name, header)| Some((of_header(name), header.field()?.name.clone())));
     let members = config.envelope_fields.iter();
-    let members = members.map(|(member, field)| (format!("the value's member `{member}`"), field));
+    let members = members.map(|(member, field)| (format!("the value's member `{member}`"), field.clone().into()));
     let columns = &config.columns;
     let columns = [
         (
@@ -214,16 +217,19 @@ pub(super) fn register_required_fields(
     ];
     let columns = columns
         .into_iter()
-        .filter_map(|(key, field)| Some((format!("`{key}`"), field?)));
+        .filter_map(|(key, field)| Some((format!("`{key}`"), field?.clone())));
     let idempotency = config.idempotency.iter().flat_map(|idempotency| {
         let place = of_header(&idempotency.header);
-        idempotency.key.input_fields().map(move |field| (place.clone(), field))
+        idempotency
+            .key
+            .input_fields()
+            .map(move |field| (place.clone(), field.clone().into()))
     });
     headers
         .chain(members)
         .chain(columns)
         .chain(idempotency)
-        .map(|(place, field)| (place, names.register_name_or_dotted_path(field)))
+        .map(|(place, field)| (place, names.register_names(&field)))
         .collect()
 }
 
@@ -677,14 +683,56 @@ impl RecordMapping {
             Some(KeySource::Absent) => None,
             None => aggregate_id.filter(|id| self.keep_empty_key || !id.is_empty()),
         };
-        match (own, &self.sink_key) {
+        let key = match (own, &self.sink_key) {
             (None, Some(template)) => {
                 key.clear();
                 let rendering = template.render(&mut key, |place, name| place.text(fields, facts, name))?;
-                Ok(take_key_if_complete(rendering, &mut key))
+                take_key_if_complete(rendering, &mut key)
             }
-            (own, _) => Ok(own),
+            (own, _) => own,
+        };
+        match key.is_none().then(|| self.find_lacking_key_field(fields)).flatten() {
+            Some(field) => Err(EventProblem::NoKey {
+                field: field.to_owned(),
+            }),
+            None => Ok(key),
         }
+    }
+
+    /// The field because of which `key` gives no text. `None` if all its fields are null or empty, which means "no key".
+    #[cold]
+    fn find_lacking_key_field(&self, fields: &EventFields<'_>) -> Option<&str> {
+        let parts = match &self.key {
+            _ if self.permits_missing_fields => return None,
+            Some(KeySource::Absent) => return None,
+            // No table guard has judged a document. A message, or the JSON inside a column, may have no aggregate id.
+            None => {
+                let slot = self.columns.aggregate_id;
+                let is_expected = self.names_aggregate_id && matches!(fields, EventFields::Cells { .. });
+                return (is_expected && fields.field(slot) == FieldValue::Missing).then(|| self.names.name(slot));
+            }
+            Some(KeySource::Field(field)) => vec![(fields.field(field.slot), self.names.name(field.slot))],
+            Some(KeySource::Template(template)) => Vec::from_iter(
+                template
+                    .placeholders()
+                    .map(|(path, name)| (fields.field_at_path(path), name)),
+            ),
+        };
+        let is_empty = |field: FieldValue<'_>| field.text().ok().flatten().map(|text| text.as_str().is_empty());
+        let is_blank = parts
+            .iter()
+            .all(|(field, _)| field.is_null() || is_empty(*field) == Some(true));
+        let (_, name) = parts
+            .iter()
+            .find(|(field, _)| !is_blank && is_empty(*field) != Some(false))?;
+        Some(name)
+    }
+
+    /// Whether the key is the aggregate id, and the event has other fields but not that one.
+    pub(super) fn lacks_default_key(&self, fields: &EventFields<'_>) -> bool {
+        self.key.is_none()
+            && !matches!(fields, EventFields::None { .. })
+            && fields.field(self.columns.aggregate_id) == FieldValue::Missing
     }
 }
 

@@ -11,7 +11,6 @@ use tailpost_config::SinkPayloadSource;
 use tailpost_core::event::{ChangeEvent, Operation, RowChange};
 use tailpost_core::position::DatabaseKind;
 use tailpost_core::record::{EventMetadata, HeaderList, OrderingKey, Record, RetryOverrides};
-use tailpost_core::row::Table;
 
 use super::envelope::EnvelopeWriter;
 use super::error::{EventProblem, MissingValueRemedy, PartialRecord, ProcessErrorKind};
@@ -22,8 +21,8 @@ use super::routing::exchange::ExchangeTemplate;
 use super::routing::ordering::CompiledOrdering;
 use super::routing::topic::TopicNameBuilder;
 use super::routing::url::UrlTemplate;
-use super::template::{CompiledTemplate, RenderOutcome, sink_payload};
-use super::unknown_columns::{UnknownColumn, UnknownColumns};
+use super::template::sink_payload::PayloadTemplate;
+use super::template::{CompiledTemplate, RenderOutcome};
 use super::{SinkRecordSettings, SinkTarget};
 
 /// Builds records from the changes of captured tables.
@@ -41,7 +40,6 @@ pub(super) struct TableRecordBuilder {
     /// The templates of the extra fields for the audit log, in the configured order.
     audited: Vec<CompiledTemplate<ChangeFieldRef>>,
     envelope: EnvelopeWriter,
-    unknown: UnknownColumns,
 }
 
 #[derive(Debug)]
@@ -63,7 +61,7 @@ enum TableValue {
     Change,
     /// One field, with its name.
     Field(ChangeFieldRef, String),
-    Template(CompiledTemplate<ChangeFieldRef>),
+    Template(PayloadTemplate<ChangeFieldRef>),
 }
 
 impl TableRecordBuilder {
@@ -88,7 +86,7 @@ impl TableRecordBuilder {
                 let path: Vec<String> = name.split('.').map(str::to_owned).collect();
                 TableValue::Field(place(&path), name.clone())
             }
-            SinkPayloadSource::Template(template) => TableValue::Template(CompiledTemplate::new(template, &mut place)),
+            SinkPayloadSource::Template(template) => TableValue::Template(PayloadTemplate::new(template, &mut place)),
         };
         let key = sink.key.map(|template| CompiledTemplate::new(template, &mut place));
         let metadata_ordering = sink
@@ -108,24 +106,6 @@ impl TableRecordBuilder {
             audited,
             names,
             envelope,
-            unknown: UnknownColumns::default(),
-        }
-    }
-
-    /// The columns of the key templates that were found missing from their tables since the last call.
-    pub(super) fn take_unknown_columns(&mut self) -> Vec<UnknownColumn> {
-        self.unknown.take_unreported()
-    }
-
-    fn resolve_columns(&mut self, table: &Arc<Table>) {
-        if self.names.resolve_columns_if_new_table(table) {
-            let ordering = match &self.metadata_ordering {
-                Some(CompiledOrdering::Template(template)) => Some(template),
-                _ => None,
-            };
-            let asked = self.key.iter().chain(ordering).flat_map(CompiledTemplate::placeholders);
-            let asked = asked.filter_map(|(place, name)| Some((place.column_slot()?, name, true)));
-            self.unknown.note_missing_columns(&self.names, table, asked);
         }
     }
 
@@ -157,9 +137,7 @@ impl TableRecordBuilder {
         let places = FieldLookup::for_row(&self.names, &self.source_id, change);
         match &self.value {
             TableValue::Change => self.envelope.encode_row_change(event, change, headers).map(Some),
-            TableValue::Template(template) => {
-                sink_payload::render_payload_template(template, |place| places.find(place)).map(Some)
-            }
+            TableValue::Template(template) => template.render(event, |place| places.find(place)).map(Some),
             TableValue::Field(place, name) => match places.find(place) {
                 FieldLookupResult::NotLogged | FieldLookupResult::Field(FieldValue::Missing) => {
                     Err(EventProblem::NoSinkPayload {
@@ -247,7 +225,7 @@ impl TableRecordBuilder {
     }
 
     fn resolve_topic(&mut self, event: &ChangeEvent, change: &RowChange) -> Result<Arc<str>, EventProblem> {
-        self.resolve_columns(&change.table);
+        self.names.resolve_columns_if_new_table(&change.table);
         let places = FieldLookup::for_row(&self.names, &self.source_id, change);
         let mut remedy = match change.operation {
             Operation::Truncate => MissingValueRemedy::NoRow,

@@ -252,32 +252,6 @@ fn an_insert_or_update_without_a_new_row_is_invalid() {
     }
 }
 
-#[test]
-fn an_unknown_column_in_the_key_template_is_reported_once() {
-    let mut chain = chain(vec![], &sink(Some("t"), Some("${id}-${kid}-${op}-${before.doc.x}")));
-    let mut unknown_after = |event: ChangeEvent| {
-        published(chain.process(event));
-        let (asker, _, columns) = chain.take_unknown_columns().last().unwrap();
-        let told = columns
-            .into_iter()
-            .map(|column| (column.table, column.path, column.is_meant));
-        (asker, told.collect::<Vec<_>>())
-    };
-    let inserted = || {
-        row(
-            SelectedAs::Table,
-            Operation::Insert,
-            &orders(),
-            None,
-            Some(vec![text("1"), text("a"), CellValue::Null]),
-        )
-    };
-    let told = vec![("public.orders".to_owned(), "kid".to_owned(), true)];
-    assert_eq!(unknown_after(inserted()), ("sink".to_owned(), told));
-    // Another description of the same table, as after an ALTER.
-    assert_eq!(unknown_after(inserted()).1, []);
-}
-
 /// The fields that the sink's templates use also exist for outbox events.
 #[test]
 fn sink_templates_resolve_source_and_op_for_outbox_events() {

@@ -7,7 +7,9 @@
 use std::ops::Range;
 
 use bytes::Bytes;
-use tailpost_config::syntax::template::FieldConversion;
+use tailpost_config::syntax::template::{FieldConversion, Template};
+use tailpost_core::event::ChangeEvent;
+use tailpost_core::position::DatabaseKind;
 use tailpost_json as json;
 
 use super::{CompiledTemplate, format_time};
@@ -17,8 +19,64 @@ use crate::field::{FieldValue, field_text_or_error};
 
 const NULL: &[u8] = b"null";
 
-/// `find` looks a placeholder up in the event.
-pub(crate) fn render_payload_template<'a, F>(
+#[derive(Debug)]
+pub(crate) struct PayloadTemplate<F> {
+    template: CompiledTemplate<F>,
+    /// The fields whose types decide whether the value is JSON, each with its name and whether it stands inside a string.
+    watched: Vec<(F, String, bool)>,
+}
+
+impl<F> PayloadTemplate<F> {
+    pub(crate) fn new(template: &Template, mut place: impl FnMut(&[String]) -> F) -> Self {
+        let fields = template.fields_that_can_break_json().into_iter();
+        Self {
+            watched: fields
+                .map(|(path, is_quoted)| (place(path), path.join("."), is_quoted))
+                .collect(),
+            template: CompiledTemplate::new(template, place),
+        }
+    }
+
+    /// `find` looks a placeholder up in the event.
+    pub(crate) fn render<'a>(
+        &self,
+        event: &ChangeEvent,
+        find: impl Fn(&F) -> FieldLookupResult<'a>,
+    ) -> Result<Bytes, EventProblem> {
+        let value = render_payload_template(&self.template, &find)?;
+        let misquoted = self
+            .watched
+            .iter()
+            .find_map(|(place, name, is_quoted)| match find(place) {
+                FieldLookupResult::Field(field) => may_break_json(field, *is_quoted).then_some((name, field)),
+                FieldLookupResult::Constant(_) | FieldLookupResult::NotLogged => None,
+            });
+        match misquoted.filter(|_| !str::from_utf8(&value).is_ok_and(is_json_or_json_lines)) {
+            None => Ok(value),
+            Some((name, field)) => Err(EventProblem::Misquoted {
+                field: name.clone(),
+                is_column: !matches!(field, FieldValue::Json { .. })
+                    && event.position.database_kind() != DatabaseKind::Mongodb,
+            }),
+        }
+    }
+}
+
+fn may_break_json(field: FieldValue<'_>, is_quoted: bool) -> bool {
+    match field.text() {
+        // The template escapes the quotes of a text, even if that text is a document.
+        Ok(Some(text)) => !is_quoted && (text.as_str().contains('"') || !json::is_valid_json(text.as_str())),
+        Ok(None) => is_quoted && !field.is_null(),
+        Err(_) => false,
+    }
+}
+
+/// A bulk request has one document on each line.
+fn is_json_or_json_lines(text: &str) -> bool {
+    json::is_valid_json(text) || text.trim().lines().all(json::is_valid_json)
+}
+
+fn render_payload_template<'a, F>(
     template: &CompiledTemplate<F>,
     find: impl Fn(&F) -> FieldLookupResult<'a>,
 ) -> Result<Bytes, EventProblem> {

@@ -1,6 +1,8 @@
 //! The chain: which processor takes an event, and what happens to an event that no processor takes.
 
+mod masked_dead_letters;
 pub(super) mod sample;
+mod wrong_records;
 
 use sample::*;
 use tailpost_config::pipeline::{ErrorPolicies, ErrorPolicy, OnUpdate};
@@ -182,8 +184,10 @@ fn a_non_transactional_message_uses_its_lsn_as_event_id() {
         xid: None,
         stamp: 0,
     });
+    let mut permitting = outbox();
+    permitting.allow_non_transactional = true;
     assert_eq!(
-        header(&published(only(outbox()).process(event)), "df-event-id"),
+        header(&published(only(permitting).process(event)), "df-event-id"),
         Some("0000000000000ABC")
     );
 }

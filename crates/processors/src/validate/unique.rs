@@ -94,7 +94,7 @@ impl UniqueRule {
                 self.seen.warned = Some((problem.diagnosis(), at.to_string()));
                 Ok(())
             }
-            BrokenRuleAction::DeadLetter | BrokenRuleAction::Halt => Err(problem),
+            BrokenRuleAction::Invalid | BrokenRuleAction::DeadLetter | BrokenRuleAction::Halt => Err(problem),
         }
     }
 }

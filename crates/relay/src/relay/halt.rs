@@ -70,6 +70,9 @@ impl<S: Sink> Relay<S> {
 pub enum HaltError {
     #[error("{error}; policy {}: halt", error.policy_config_key())]
     Process { error: ProcessError },
+    /// No error policy applies.
+    #[error("{error}")]
+    WrongFile { error: ProcessError },
     #[error("event at {at}: {error}; policy errors.rejected: halt")]
     Rejected { at: String, error: DeliveryError },
     #[error("{error}; it cannot be dead-lettered: {reason}")]

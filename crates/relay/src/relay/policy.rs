@@ -145,7 +145,8 @@ impl RelayErrorPolicies {
 impl<S: Sink> Relay<S> {
     /// Applies the error policy to an event that the processors could not turn into a record.
     pub(super) fn apply_policy_to_process_error(&mut self, error: ProcessError, commit_time_us: i64) {
-        let policy = if self.policy.status.is_give_up_planned_for(&error.position) {
+        let is_only_shown = self.policy.only_prints_dead_letters && error.is_fault_of_file();
+        let policy = if is_only_shown || self.policy.status.is_give_up_planned_for(&error.position) {
             ErrorPolicy::DeadLetter
         } else {
             error.policy(&self.policy.errors)
@@ -175,6 +176,7 @@ impl<S: Sink> Relay<S> {
                     error: &error,
                 });
             }
+            _ if error.is_fault_of_file() => self.halt(HaltError::WrongFile { error }),
             (ErrorPolicy::Halt | ErrorPolicy::DeadLetter, _) => self.halt(HaltError::Process { error }),
         }
     }

@@ -6,7 +6,7 @@ use tailpost_clients::schema_registry::{RegistryError, SchemaFetcher};
 use tailpost_core::report::log_throttle::LogThrottle;
 use tailpost_core::report::{diagnosis, log_failure};
 use tailpost_core::status::{DropCause, PipelineStatus};
-use tailpost_processors::{Notice, ProcessorChain, UnknownColumn};
+use tailpost_processors::{Notice, ProcessorChain};
 use tokio::time::Instant;
 
 #[derive(Debug)]
@@ -91,17 +91,7 @@ fn report_notice(processor: &str, notice: Notice, status: &PipelineStatus, throt
             let spared = (spared > 0).then_some(spared);
             log_failure!(warn, error = text, %processor, at, spared, "idempotency key used twice");
         }
-        // A misspelt mask would leak data, and a misspelt filter would drop events.
-        Notice::UnknownColumns(effect, columns) => {
-            for UnknownColumn { table, path, is_meant } in columns {
-                if is_meant {
-                    log_failure!(warn, effect, %processor, table, path);
-                } else {
-                    // No warning here, because the rule may be meant for another table.
-                    log_failure!(info, effect, %processor, table, path);
-                }
-            }
-        }
+        Notice::NoKey { outbox, field } => log_failure!(warn, Notice::describe_missing_key(&field), %processor, outbox),
         Notice::DuplicateIds(outbox) => status.report_dropped_events(DropCause::SameId, || {
             diagnosis!(
                 "different events have the same id in outbox `{outbox}`, so a target or a consumer may drop them as \
@@ -112,19 +102,5 @@ fn report_notice(processor: &str, notice: Notice, status: &PipelineStatus, throt
                  that was set back beyond its old values"
             ))
         }),
-        Notice::NullValue(outbox) => {
-            log_failure!(
-                warn,
-                diagnosis!(
-                    "an event has a null payload, so its record is a tombstone; a later UPDATE of the row is not sent"
-                )
-                .with_remedy(
-                    "write the payload in the INSERT, or set `tombstone_on_empty: true` of the outbox processor if \
-                     tombstones are meant"
-                ),
-                %processor,
-                outbox
-            )
-        }
     }
 }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use reqwest::Url;
 use tailpost_core::acks::Seq;
+use tailpost_core::dead_letter::DeadLetter;
 use tailpost_core::position::{EventPosition, Position};
 use tailpost_core::status::WaitingEvent;
 
@@ -120,7 +121,7 @@ pub(super) fn describe_waiting_event(seq: Option<Seq>, at: &EventPosition, targe
 /// A topic, or only the server of a URL: the path and the query can contain a secret or event data.
 pub(super) fn describe_target(target: &str) -> String {
     if target.contains("://") {
-        Url::parse(target)
+        Url::parse(target.trim_start_matches(DeadLetter::URL_TEMPLATE))
             .map(|url| url.origin().ascii_serialization())
             .unwrap_or_default()
     } else {

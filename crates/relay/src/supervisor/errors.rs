@@ -54,10 +54,6 @@ impl PipelineError {
         let remedy = position.map(|at| {
             let command = format!("tailpost give-up --stopped {pipeline} '{at}' {folder}");
             match cause {
-                HaltError::Process { error } if error.has_lost_unmaskable_value() => format!(
-                    "correcting the mask loses nothing; `{command}` makes the event a dead letter, but loses that \
-                     value unless a table or a kept log has it"
-                ),
                 _ if sink.is_empty() => format!("`{command}` makes it a dead letter"),
                 HaltError::Rejected { .. } => {
                     format!("`{command}{sink}` makes it a dead letter (without --sink if other sinks refuse it too)")

@@ -1,4 +1,4 @@
-//! The size limit of the dead letters' topic, which must take the events that are too large for their own topic.
+//! The settings of the dead letters' topic. It must keep every record, also of events that are too large for their own topic.
 
 use tailpost_clients::kafka::settings::KafkaSettings;
 use tailpost_core::report::{Diagnosis, diagnosis};
@@ -7,6 +7,13 @@ use tailpost_core::report::{Diagnosis, diagnosis};
 const WANTED_LIMIT: u64 = 8 << 20;
 /// The bytes that a dead letter's own headers may add to its event.
 const HEADER_ROOM: u64 = 16 << 10;
+
+pub(crate) fn describe_compacted_dead_letter_topic(name: &str) -> Diagnosis {
+    diagnosis!(
+        "the dead-letter topic `{name}` is compacted, so a later dead letter would erase an earlier one of its key"
+    )
+    .with_remedy("set cleanup.policy=delete for that topic")
+}
 
 /// The `max.message.bytes` for a new topic of dead letters; `None` if the brokers' default is known to be large enough.
 pub(crate) fn limit_for_new_dead_letter_topic(broker_settings: &KafkaSettings) -> Option<u64> {

@@ -24,7 +24,7 @@ use tailpost_core::delivery::{DeliveryError, DeliveryErrorKind, RecordFault};
 use tailpost_core::report::diagnosis;
 
 use super::creation::{create_event_topic, topic_creation_error, wait_for_partitions_online};
-use super::dead_letters::limit_for_new_dead_letter_topic;
+use super::dead_letters::{describe_compacted_dead_letter_topic, limit_for_new_dead_letter_topic};
 use super::limits::{BrokerSettings, TopicLimits};
 use crate::client::configured_client_property;
 use crate::producer::SharedProducer;
@@ -94,7 +94,19 @@ impl TopicLookup {
         match shape {
             Err(error) if !error.kind.is_record_fault() => Err(error.into()),
             Err(error) if self.others.is_empty() => Ok(self.failed_lookup_results(error)),
-            shape => self.fetch_limits_of_all_topics(broker, shape),
+            shape => {
+                let compacted = self
+                    .is_for_dead_letters
+                    .then(|| describe_compacted_dead_letter_topic(&self.needed));
+                let results = self.fetch_limits_of_all_topics(broker, shape)?;
+                let is_compacted = results
+                    .needed
+                    .as_ref()
+                    .is_ok_and(|limits| limits.needs_key == Some(true));
+                compacted
+                    .filter(|_| is_compacted)
+                    .map_or(Ok(results), |text| Err(DeliveryError::refused(text).into()))
+            }
         }
     }
 

@@ -4,13 +4,14 @@ use std::sync::Arc;
 
 use bson::{Bson, Document, RawBsonRef, RawDocument, RawDocumentBuf, doc};
 use tailpost_backfill::OrderRisk;
-use tailpost_backfill::cursor_cipher::{CursorCipher, is_any_column_masked};
-use tailpost_config::{MongodbSourceConfig, ProcessorConfig};
+use tailpost_backfill::cursor_cipher::{CursorCipher, CursorSecrecy};
+use tailpost_config::MongodbSourceConfig;
 use tailpost_core::hex;
 use tailpost_core::position::TableCursor;
 use tailpost_core::report::diagnosis;
 use tailpost_core::row::Table;
 use tailpost_source::TableError;
+use tailpost_source::backfill_plan::BackfillPurpose;
 
 use crate::{Collection, MongodbError, MongodbServer};
 
@@ -34,16 +35,17 @@ pub(crate) fn value_at_path<'d>(document: &'d RawDocument, path: &str) -> Option
 }
 
 impl DocumentOrder {
-    pub(crate) fn new(table: &Table, mut paths: Vec<String>, processors: &[ProcessorConfig]) -> Self {
+    pub(crate) fn new(table: &Table, mut paths: Vec<String>, purpose: &BackfillPurpose) -> Result<Self, TableError> {
         paths.truncate(paths.iter().position(|path| path == KEY).unwrap_or(paths.len()));
         paths.push(KEY.to_owned());
         let tops = Vec::from_iter(paths.iter().filter_map(|path| Some(path.split('.').next()?.to_owned())));
-        Self {
+        let CursorSecrecy { is_masked, cipher } = CursorSecrecy::new(purpose, table, &tops)?;
+        Ok(Self {
             collection: format!("{}.{}", table.schema, table.name).into(),
-            is_masked: is_any_column_masked(processors, table, &tops),
-            cipher: CursorCipher::new(processors),
+            is_masked,
+            cipher,
             paths: paths.into(),
-        }
+        })
     }
 
     /// The names of the members of a document's sort key.

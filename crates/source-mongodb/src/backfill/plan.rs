@@ -91,17 +91,14 @@ async fn plan_collection(
     cursor: Option<&TableCursor>,
 ) -> Result<CollectionToRead, SourceError> {
     let table = DocumentDecoder::table_without_fields(&collection.database, &collection.name);
-    let (processors, named) = match &plan.purpose {
-        BackfillPurpose::Refill(pipeline, _) => (&pipeline.processors[..], collection.named_order(pipeline)),
-        BackfillPurpose::Pipeline(pipeline) => {
-            let named = pipeline
-                .backfill
-                .as_ref()
-                .map_or(&[][..], |backfill| &backfill.order_by);
-            (&pipeline.processors[..], named)
-        }
-        BackfillPurpose::Replay(replay) => (&[][..], &replay.order_by[..]),
-        BackfillPurpose::None => Default::default(),
+    let named = match &plan.purpose {
+        BackfillPurpose::Refill(pipeline, _) => collection.named_order(pipeline),
+        BackfillPurpose::Pipeline(pipeline) => pipeline
+            .backfill
+            .as_ref()
+            .map_or(&[][..], |backfill| &backfill.order_by),
+        BackfillPurpose::Replay(replay) => &replay.order_by[..],
+        BackfillPurpose::None => &[],
     };
     let last = server.read_last_documents(&collection, 1).await?;
     let paths = match (named, cursor) {
@@ -116,7 +113,7 @@ async fn plan_collection(
         }
         (named, _) => named.to_vec(),
     };
-    let order = DocumentOrder::new(&table, paths, processors);
+    let order = DocumentOrder::new(&table, paths, &plan.purpose)?;
     let condition = plan
         .backfill_settings()
         .and_then(|backfill| backfill.condition.as_deref());

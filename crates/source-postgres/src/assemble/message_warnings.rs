@@ -1,7 +1,6 @@
 //! Warns about messages that the application has probably written by mistake.
 
 use std::collections::HashSet;
-use std::mem;
 
 use tailpost_core::report::error_text::one_line_excerpt;
 use tailpost_core::report::{diagnosis, log_failure};
@@ -20,7 +19,6 @@ pub(crate) struct MessageMistakeWarnings {
     /// Whether a prefix that differs from a selected one only in case is an error.
     pub(crate) halts_at_other_case: bool,
     near_prefixes: HashSet<String>,
-    has_non_transactional: bool,
 }
 
 impl MessageMistakeWarnings {
@@ -61,22 +59,6 @@ impl MessageMistakeWarnings {
                 ),
                 prefix,
                 selected = selected.as_str()
-            );
-        }
-    }
-
-    /// Warns about the first selected message that is not part of a transaction.
-    #[cold]
-    pub(super) fn warn_of_non_transactional(&mut self, prefix: &str) {
-        if !mem::replace(&mut self.has_non_transactional, true) {
-            log_failure!(
-                warn,
-                diagnosis!(
-                    "the application writes non-transactional messages, which are published even if their transaction \
-                     rolls back"
-                )
-                .with_remedy("pass `true` as the first argument of pg_logical_emit_message"),
-                prefix = one_line_excerpt(prefix.as_bytes())
             );
         }
     }

@@ -588,9 +588,6 @@ impl PgoutputAssembler {
         match self.intern_prefix_if_selected(prefix) {
             None => self.count_skipped(self.selector.skip_reason_for_unselected_prefix(prefix)),
             Some(prefix) => {
-                if index.is_none() {
-                    self.mistakes.warn_of_non_transactional(&prefix);
-                }
                 self.kept_bytes += content.len();
                 self.push_event(
                     lsn,

@@ -3,7 +3,7 @@
 use std::collections::{BTreeSet, HashMap};
 
 use tailpost_config as config;
-use tailpost_config::{NamePattern, OutboxTable, Severity, SlotKind, UniqueIndex, UnsuitableColumn};
+use tailpost_config::{ColumnProblem, NamePattern, OutboxTable, Severity, SlotKind, UniqueIndex, UnsuitableColumn};
 use tailpost_core::event::SelectedAs;
 use tailpost_core::position::Lsn;
 use tailpost_core::report::{Diagnosis, Failure, diagnosis};
@@ -15,7 +15,7 @@ use super::catalog::{MatchedRelations, PublicationFacts, PublishedTable, Publish
 use super::revision::PublicationCatalogRows;
 use super::statements::{quoted_table_names, replica_identity_full_statements};
 use crate::assemble::KnownTables;
-use crate::connection::control::{ControlConnection, quote_identifier};
+use crate::connection::control::ControlConnection;
 use crate::error::{PostgresError, USE_ADMINISTRATOR};
 use crate::moving_rows::UpdatedPartitionKey;
 use crate::pgoutput::relation::RelationName;
@@ -332,11 +332,14 @@ impl<'a> PublicationCoverage<'a> {
         }
         self.report_unlogged_tables(&mut comparison);
         self.report_unique_indexes(&mut comparison);
-        comparison.warnings.extend(self.moving_row_warnings());
+        comparison.add_column_problems(self.moving_row_problems());
         let mut listed = self.tables_to_publish();
-        for table in &listed {
-            self.report_omitted_data(table, &mut comparison);
-        }
+        let with_unlogged = Vec::from_iter(
+            listed
+                .iter()
+                .map(|table| (*table, self.report_omitted_data(table, &mut comparison))),
+        );
+        self.report_column_problems(&with_unlogged, &mut comparison);
         listed.retain(|table| self.published.contains_key(&table.name));
         match self.check_replica_identity(&listed) {
             Ok(()) => {}
@@ -365,13 +368,29 @@ impl<'a> PublicationCoverage<'a> {
         }
     }
 
-    fn moving_row_warnings(&self) -> BTreeSet<Diagnosis> {
-        let warnings = self.updated_partition_keys.iter().filter_map(|key| {
+    fn moving_row_problems(&self) -> Vec<ColumnProblem> {
+        let problems = self.updated_partition_keys.iter().filter_map(|key| {
             let table = self.catalog.tables.iter().find(|table| table.oid == key.table_id)?;
-            let selected = table.selected_own_or_ancestor_name(self.selector)?;
-            self.is_outbox(selected).then(|| key.warning())
+            let selected = table
+                .selected_own_or_ancestor_name(self.selector)
+                .filter(|name| self.is_outbox(name))?;
+            let is_permitted =
+                self.config
+                    .outbox_fields
+                    .permits_updates(NameCase::Sensitive, &selected.schema, &selected.name);
+            Some((
+                key.describe(is_permitted),
+                if is_permitted {
+                    Severity::Warning
+                } else {
+                    Severity::RefusesStart
+                },
+            ))
         });
-        warnings.collect()
+        let distinct = BTreeSet::from_iter(problems).into_iter();
+        distinct
+            .map(|(text, severity)| ColumnProblem { text, severity })
+            .collect()
     }
 
     /// Reports unlogged partitions and child tables, and unlogged tables that a wildcard matches.
@@ -392,7 +411,7 @@ impl<'a> PublicationCoverage<'a> {
         }
     }
 
-    fn report_omitted_data(&self, table: &TableFacts, comparison: &mut TableCoverageResult) {
+    fn report_omitted_data(&self, table: &TableFacts, comparison: &mut TableCoverageResult) -> Vec<String> {
         let name = table.name.quoted();
         let mut unlogged = Vec::new();
         if let Some(found) = self.published.get(&table.name) {
@@ -420,15 +439,32 @@ impl<'a> PublicationCoverage<'a> {
         if table.selected_own_or_ancestor_name(self.selector) == Some(&table.name) {
             comparison.tables.insert(table.name.to_string());
         }
-        if self.is_outbox(&table.name) {
-            comparison.add_column_problems(self.config.outbox_fields.column_problems(OutboxTable {
-                schema: &table.name.schema,
-                name: &table.name.name,
-                name_case: NameCase::Sensitive,
-                columns: &table.columns,
-                unlogged: &unlogged,
-                unsuitable: &large_object_columns(table),
-            }));
+        unlogged
+    }
+
+    /// Each table comes with the columns that its rows lack in the log.
+    fn report_column_problems(&self, tables: &[(&TableFacts, Vec<String>)], comparison: &mut TableCoverageResult) {
+        let fields = &self.config.outbox_fields;
+        let selected = tables.iter().filter_map(|(table, unlogged)| {
+            let RelationName { schema, name } = &table.name;
+            let described = OutboxTable {
+                unlogged,
+                ..OutboxTable::with_columns(NameCase::Sensitive, schema, name, &table.columns)
+            };
+            Some((described, self.selector.table_role(schema, name)?, &table.large_objects))
+        });
+        fields.note_selected_tables(selected.clone().map(|(table, selection, _)| (table, selection)));
+        for (table, selection, large_objects) in selected {
+            let unsuitable = large_objects
+                .iter()
+                .map(|name| UnsuitableColumn::large_object(table.schema, table.name, name));
+            comparison.add_column_problems(match selection {
+                SelectedAs::Outbox => fields.column_problems(OutboxTable {
+                    unsuitable: &Vec::from_iter(unsuitable),
+                    ..table
+                }),
+                SelectedAs::Table => fields.captured_table_problems(table),
+            });
         }
     }
 
@@ -501,19 +537,4 @@ fn unlogged_relation_error(relation: &TableFacts) -> Option<PostgresError> {
         "list the underlying tables in the pipeline file instead".to_owned()
     };
     Some(PostgresError::NotLogged { table, what, remedy })
-}
-
-fn large_object_columns(table: &TableFacts) -> Vec<UnsuitableColumn> {
-    let columns = table.large_objects.iter().map(|name| UnsuitableColumn {
-        name: name.clone(),
-        severity: Severity::FailsCheck,
-        description: diagnosis!("of type `oid`, so a record gets the number of a large object instead of its content")
-            .with_remedy(format!(
-                "let the application write text or bytes (in Hibernate, remove @Lob), and for text run ALTER TABLE {} \
-                 ALTER COLUMN {column} TYPE text USING convert_from(lo_get({column}), 'UTF8')",
-                table.name.quoted(),
-                column = quote_identifier(name)
-            )),
-    });
-    columns.collect()
 }

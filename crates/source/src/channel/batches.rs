@@ -15,7 +15,6 @@ use super::checkpoint_echo::CheckpointEchoFilter;
 use super::horizons::{HorizonRecorder, HorizonWatch};
 use super::read_ahead::{ReadAhead, ReadAheadShare};
 use super::run_history::RunHistoryRecorder;
-use crate::channel::due_times::DueTimeWatch;
 use crate::channel::receipts::RowFingerprinter;
 use crate::layouts::LayoutUnpacker;
 use crate::replay::ReplayFilter;
@@ -30,7 +29,6 @@ pub struct BatchSender {
     share: ReadAheadShare,
     /// `None` unless an outbox processor has a layout.
     unpacker: Option<LayoutUnpacker>,
-    due_times: DueTimeWatch,
     /// `None` unless the pipeline marks or deletes rows.
     receipts: Option<RowFingerprinter>,
     /// `None` unless this is a replay that leaves events out here.
@@ -60,7 +58,6 @@ impl BatchSender {
             echo: CheckpointEchoFilter::Off,
             share: ReadAheadShare::from_read_ahead(ReadAhead::default()),
             unpacker: None,
-            due_times: DueTimeWatch::default(),
             receipts: None,
             replayed: None,
             run_history: RunHistoryRecorder::default(),
@@ -100,7 +97,6 @@ impl BatchSender {
     pub fn set_outbox_fields(&mut self, fields: &OutboxFields) {
         self.receipts = fields.tracks_delivered_rows().then(|| RowFingerprinter::new(fields));
         self.run_history = RunHistoryRecorder::new(fields);
-        self.due_times.fields = fields.clone();
         self.unpacker = LayoutUnpacker::new(fields);
     }
 
@@ -205,9 +201,6 @@ impl BatchSender {
                 .as_ref()
                 .map_or(0, |status| status.replay_slot_created_at_us()),
         );
-        if self.is_pipeline {
-            self.due_times.warn_of_row_that_is_due_later(batch);
-        }
         if let Some(receipts) = &mut self.receipts {
             receipts.attach_row_fingerprints(batch);
         }

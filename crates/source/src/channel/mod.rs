@@ -2,7 +2,6 @@
 
 pub(crate) mod batches;
 pub(crate) mod checkpoint_echo;
-mod due_times;
 pub mod horizons;
 pub mod read_ahead;
 pub mod receipts;

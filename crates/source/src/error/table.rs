@@ -91,6 +91,11 @@ pub enum TableError {
     )]
     #[remedy("{}", self.remedies())]
     Sealed,
+    #[error("a mask hides `{column}` of `{table}`, but a backfill would save its values unmasked in the checkpoint")]
+    #[remedy(
+        "use `action: hash` in any rule, whose key then encrypts these values, or set `checkpoint: {{type: file}}`"
+    )]
+    ExposedCursor { table: String, column: String },
     #[error("the server writes no GTIDs, so a snapshot cannot be placed in its binlog")]
     #[remedy("set gtid_mode = ON and enforce_gtid_consistency = ON")]
     NoGtids,
@@ -201,6 +206,7 @@ impl TableError {
             Self::Missed { .. } => Fault::gap(GapKind::MissedRows),
             Self::OtherOrder { .. } | Self::OtherChoice | Self::Restored { .. } => Fault::HALT,
             Self::Sealed
+            | Self::ExposedCursor { .. }
             | Self::Unread { .. }
             | Self::Abandoned
             | Self::Hidden { .. }

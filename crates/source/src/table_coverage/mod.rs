@@ -27,11 +27,11 @@ pub struct TableCoverageResult {
     pub tables: BTreeSet<String>,
     /// Problems that lose or damage events until an operator acts.
     pub faults: Vec<Diagnosis>,
-    /// One of the faults, for which a pipeline does not start.
+    /// The fault that refuses a start, if there is one. It is also in `faults`.
     pub refusal: Option<Diagnosis>,
     /// For each outbox that has one, the name of a unique index that can swallow events. Only MySQL and MariaDB fill it.
     pub risky_indexes: BTreeMap<String, String>,
-    /// Mistakes in the pipeline file, for which `tailpost check` fails and a running pipeline only warns.
+    /// Mistakes in the pipeline file, for which `tailpost check` fails. A pipeline warns, and halts at the table's next event.
     pub mistakes: Vec<Diagnosis>,
     /// Limits that may be intended. Events still arrive.
     pub warnings: Vec<Diagnosis>,

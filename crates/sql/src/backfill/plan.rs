@@ -1,8 +1,7 @@
 //! Decides which rows of which tables a backfill reads.
 
 use tailpost_backfill::OrderRisk;
-use tailpost_backfill::cursor_cipher;
-use tailpost_backfill::cursor_cipher::CursorCipher;
+use tailpost_backfill::cursor_cipher::{CursorCipher, CursorSecrecy};
 use tailpost_config::NamePattern;
 use tailpost_core::event::SelectedAs;
 use tailpost_core::position::{BackfillScope, TableCursor, TiedRows};
@@ -201,14 +200,11 @@ pub(super) async fn plan_table(
     if let Some(time) = time.as_ref().filter(|_| is_counter_misleading && order_by.is_empty()) {
         order = RowOrder::from_columns(&table, vec![time.at, first])?;
     }
-    let processors = match &plan.purpose {
-        BackfillPurpose::Pipeline(pipeline) | BackfillPurpose::Refill(pipeline, _) => &pipeline.processors[..],
-        BackfillPurpose::None | BackfillPurpose::Replay(_) => &[],
-    };
+    let secrecy = CursorSecrecy::new(&plan.purpose, &table.table, &order.names)?;
     let mut planned = TableToBackfill {
-        is_masked: cursor_cipher::is_any_column_masked(processors, &table.table, &order.names),
+        is_masked: secrecy.is_masked,
         marked: marks.map(|marks| marks.marked_sql(&table)),
-        seal: CursorCipher::new(processors),
+        seal: secrecy.cipher,
         time: time.filter(|_| plan.replay_settings().is_some()),
         after: Vec::new(),
         tied: None,

@@ -3,7 +3,6 @@
 use tailpost_backfill::ExistingRowsDecision;
 use tailpost_backfill::preflight::{BACKFILL, EXISTING, ExistingRowsCheck, describe_unsent_rows};
 use tailpost_core::event::SelectedAs;
-use tailpost_core::report::diagnosis;
 use tailpost_core::report::finding::Finding;
 use tailpost_core::report::plural::count_of;
 use tailpost_source::SourceError;
@@ -72,7 +71,7 @@ async fn check_table_for_backfill(
         table.name,
         planned.order.names.join(", ")
     );
-    let mut findings = vec![
+    let findings = vec![
         Finding::good(EXISTING, format!("the backfill publishes {rows} of `{}`", table.name)),
         check_order_ambiguity(plan, connection, planned)
             .await?
@@ -80,18 +79,6 @@ async fn check_table_for_backfill(
                 risk.into_finding(plan, has_begun)
             }),
     ];
-    if planned.is_masked && planned.seal.is_none() {
-        let text = diagnosis!(
-            "the checkpoint holds the last row's {} of `{}` unmasked",
-            planned.order.names.join(", "),
-            table.name
-        )
-        .with_remedy(
-            "keep the checkpoint where the consumers cannot read it, or add a `hash` rule, whose key then encrypts \
-             these values",
-        );
-        findings.push(Finding::warning(BACKFILL, text));
-    }
     Ok(findings)
 }
 

@@ -4,6 +4,7 @@ use jiff::{SignedDuration, Timestamp};
 use tailpost_config::{BackfillConfig, TableFields};
 use tailpost_core::position::OutboxHistory;
 use tailpost_core::row::ColumnKind;
+use tailpost_core::time::future::EASTMOST;
 use tailpost_core::time::time_format::TimeFormat;
 use tailpost_source::backfill_plan::checksum_of_row_selection;
 use tailpost_source::channel::run_history::integer_key_column;
@@ -16,8 +17,6 @@ use crate::{TableConnection, TableDescription, TableMarks, TimeColumn, join_with
 
 /// Clocks may differ by this much. No zone is this near to UTC.
 const CLOCK_SKEW: SignedDuration = SignedDuration::from_mins(10);
-/// No zone is further ahead of UTC.
-const EASTMOST: SignedDuration = SignedDuration::from_hours(15);
 /// Ordinary rows arrive between the look at the clock and the query.
 const QUERY_DELAY: SignedDuration = SignedDuration::from_secs(5);
 /// Rows are counted up to about ten years ahead.
@@ -78,7 +77,7 @@ pub(crate) async fn build_wanted_rows_condition(
     let outside_range = |times| format!("({}) AND ({in_range}) IS NOT TRUE", table.time_condition(time, times));
     let future = TimeRange {
         since: Some(replay.times.until.max(now + CLOCK_SKEW)),
-        until: now + EASTMOST,
+        until: now + EASTMOST + SignedDuration::from_hours(1),
     };
     let ahead_of_clock = TimeRange {
         since: Some(replay.times.until.max(now + QUERY_DELAY)),

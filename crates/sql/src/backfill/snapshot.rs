@@ -92,6 +92,9 @@ impl<'a> SqlSnapshot<'a> {
             }
         }
         let seen = connection.list_tables().await?;
+        if plan.replay_settings().is_some() {
+            note_columns_of_tables(plan, &seen);
+        }
         let is_gone = |name: &str| {
             let is_selected = |(schema, name)| {
                 plan.source
@@ -247,4 +250,23 @@ fn identify_insert(tables: &[TableDescription], change: &Change) -> Option<RowId
         row.values.get(logged_at)
     });
     Some(table.row_identity(key.collect::<Option<Vec<_>>>()?))
+}
+
+/// A replay from rows reads no log, so no source has noted the tables for the masks and filters.
+fn note_columns_of_tables(plan: &BackfillPlan, tables: &[TableDescription]) {
+    let columns = Vec::from_iter(
+        tables
+            .iter()
+            .map(|stored| Vec::from_iter(stored.table.columns.iter().map(|column| column.name.clone()))),
+    );
+    let described = tables
+        .iter()
+        .zip(&columns)
+        .map(|(TableDescription { table, selection, .. }, columns)| {
+            (
+                tailpost_config::OutboxTable::with_columns(table.name_case, &table.schema, &table.name, columns),
+                *selection,
+            )
+        });
+    plan.source.outbox_fields().note_selected_tables(described);
 }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use jiff::{SignedDuration, Timestamp};
 use tailpost_config::SourceConfig;
 use tailpost_core::event::SelectedAs;
+use tailpost_core::time::future::EASTMOST;
 use tailpost_core::time::time_format::TimeFormat;
 use tailpost_source::ownership::waiting_rows::{OutboxWithRows, RowAge};
 use tailpost_source::progress::table_progress::with_progress;
@@ -17,7 +18,6 @@ use crate::{ColumnUse, TableConnection, TableDescription, TimeColumn, join_with_
 
 /// The application's clock may be this far ahead.
 const MAX_CLOCK_SKEW: SignedDuration = SignedDuration::from_mins(10);
-const MAX_ZONE_OFFSET: SignedDuration = SignedDuration::from_hours(14);
 
 pub(crate) async fn survey_outboxes(
     mut connection: TableConnection,
@@ -118,7 +118,7 @@ async fn find_age(
         let (column, kind) = (&table.columns[time.at].quoted, table.column_kind(time.at));
         time_range_condition(&TimeRange { since, until }, column, kind, &time.form)
     };
-    let margin = MAX_ZONE_OFFSET * i32::from(table.lacks_time_zone(&time));
+    let margin = EASTMOST * i32::from(table.lacks_time_zone(&time));
     let not_recent = |since| {
         format!(
             "({}) IS NOT TRUE",

@@ -7,14 +7,13 @@ use tailpost_config::OutboxFields;
 use tailpost_config::pipeline::find_column;
 use tailpost_core::event::ChangeEvent;
 use tailpost_core::position::{Comeback, OldRows, Position};
+use tailpost_core::time::future::EASTMOST;
 
 const SECOND_US: i64 = 1_000_000;
 /// A restore fills its tables within this time after it has created them.
 const RESTORE_TIMEOUT_US: i64 = 3600 * SECOND_US;
 /// A transaction that waits for the migration can date its row before the last row of the former table.
 const OPEN_TRANSACTION_US: i64 = 60 * SECOND_US;
-/// No time zone is as far from UTC.
-const FURTHEST_ZONE_US: i64 = 15 * 3600 * SECOND_US;
 /// A column with whole seconds dates a new row less than this time before its commit.
 const ROUNDING_US: i64 = 2 * SECOND_US;
 
@@ -35,9 +34,7 @@ pub(super) fn set_bounds(comeback: &mut Comeback, sent: &Position, commit_time_u
     let horizons = sent.horizons();
     let last_us = horizons.and_then(|horizons| horizons.last_row_us);
     let is_backdated = horizons.is_some_and(|horizons| horizons.distrusts_times);
-    let recent_us = last_us.map_or(commit_time_us - FURTHEST_ZONE_US, |last_us| {
-        last_us - OPEN_TRANSACTION_US
-    });
+    let recent_us = last_us.unwrap_or(commit_time_us - EASTMOST.as_secs() * SECOND_US) - OPEN_TRANSACTION_US;
     comeback.old_us = oldest_us.filter(|_| is_backdated).or(oldest_us.max(Some(recent_us)));
     comeback.last_us = last_us.max(comeback.old_us);
 }

@@ -6,6 +6,7 @@ use jiff::{SignedDuration, Timestamp};
 use tailpost_backfill::refill::bounds::RowBound;
 use tailpost_core::position::RowsBeforeGap;
 use tailpost_core::row::CellValue;
+use tailpost_core::time::future::EASTMOST;
 use tailpost_source::{SourceError, TableError, TimeRange};
 
 use crate::backfill::plan::TableToBackfill;
@@ -13,8 +14,6 @@ use crate::comparison::column::sql_literal;
 use crate::comparison::name_in_log;
 use crate::{ColumnUse, TableConnection, TableDescription, TableMarks, TimeColumn, join_with_and};
 
-/// No zone is further from UTC.
-const FURTHEST_ZONE: SignedDuration = SignedDuration::from_hours(14);
 /// The application's clock may be this far ahead of ours.
 const CLOCK_SKEW: SignedDuration = SignedDuration::from_mins(10);
 
@@ -73,7 +72,7 @@ fn after_horizon_condition(
     let column = &table.columns[time.at];
     let since = match column.usable_as {
         ColumnUse::Time => since,
-        ColumnUse::LocalTime if by_key.is_none() => since.saturating_sub(FURTHEST_ZONE).unwrap_or_default(),
+        ColumnUse::LocalTime if by_key.is_none() => since.saturating_sub(EASTMOST).unwrap_or_default(),
         _ => return by_key,
     };
     if !is_dated_by_server(table, time) {
@@ -104,7 +103,7 @@ pub(crate) fn before_bound_condition(
     };
     let by_time = time.and_then(|time| {
         let zone = if table.lacks_time_zone(time) {
-            FURTHEST_ZONE
+            EASTMOST
         } else {
             SignedDuration::ZERO
         };

@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use tailpost_config::pipeline::UnmaskedDeadLetter;
 use tailpost_config::{DeadLetterConfig, DeadLetterFile, DeadLetterStorage, OversizedDeadLetter, Pipeline};
 
 use crate::state_files::StateFileKind;
@@ -18,6 +19,7 @@ pub fn with_given_up_events_store_of(owner: &str, mut pipeline: Pipeline) -> Pip
     pipeline.dead_letter = Some(DeadLetterConfig {
         place: DeadLetterStorage::File(DeadLetterFile { path, retention: None }),
         oversized: OversizedDeadLetter::Halt,
+        unmasked: UnmaskedDeadLetter::Store,
         notify: None,
     });
     pipeline

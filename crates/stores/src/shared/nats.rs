@@ -5,11 +5,14 @@ use std::fmt::Display;
 use std::future::Future;
 
 use async_nats::jetstream::context::GetStreamErrorKind;
+use async_nats::jetstream::context::{CreateKeyValueError, CreateKeyValueErrorKind};
 use async_nats::jetstream::kv::{self, Operation, UpdateErrorKind};
 use async_nats::jetstream::object_store::{self, InfoErrorKind, ObjectStore};
 use async_nats::jetstream::stream::{RawMessageErrorKind, Stream};
 use async_nats::jetstream::{self, ErrorCode};
+use futures_util::FutureExt;
 use futures_util::TryStreamExt;
+use futures_util::future::BoxFuture;
 use serde::{Deserialize, Serialize};
 use tailpost_clients::nats::{NatsConnection, StreamSettings};
 use tailpost_config::{NatsBucket, NatsConfig};
@@ -87,17 +90,17 @@ impl NatsStoreBackend {
     }
 
     /// The size limit for a new bucket: none, unless the account demands one. It takes at most a quarter of the free room.
-    async fn query_bucket_size_limit(&self, max: i64) -> i64 {
+    async fn query_bucket_size_limit(&self, max: i64, replicas: usize) -> i64 {
         let Ok(account) = self.jetstream.query_account().await else {
             return 0;
         };
-        let (limits, reserved) = match account.tiers.get(&format!("R{}", self.bucket.replicas)) {
+        let (limits, reserved) = match account.tiers.get(&format!("R{replicas}")) {
             Some(tier) => (tier.limits, tier.reserved_storage),
             None => (account.limits, account.reserved_storage),
         };
         let free = limits
             .max_storage
-            .map(|limit| limit.saturating_sub_unsigned(reserved) / 4 / self.bucket.replicas as i64);
+            .map(|limit| limit.saturating_sub_unsigned(reserved) / 4 / replicas as i64);
         let bounds = [free, limits.storage_max_stream_bytes]
             .into_iter()
             .flatten()
@@ -109,6 +112,32 @@ impl NatsStoreBackend {
         }
     }
 
+    /// The numbers of replicas that a new bucket may get, the best first.
+    fn replica_choices(&self) -> Vec<usize> {
+        self.bucket.replicas.map_or_else(|| vec![3, 2, 1], |named| vec![named])
+    }
+
+    /// Only a refusal shows that the cluster has too few servers, because they need not announce each other.
+    async fn create_with_most_replicas<T>(
+        &self,
+        max_bytes: i64,
+        create: impl Fn(usize, i64) -> BoxFuture<'static, Result<T, CreateKeyValueError>>,
+    ) -> Result<Option<T>, DeliveryError> {
+        let mut created = Ok(None);
+        for replicas in self.replica_choices() {
+            created = create(replicas, self.query_bucket_size_limit(max_bytes, replicas).await)
+                .await
+                .map(Some);
+            if !created
+                .as_ref()
+                .is_err_and(|error| error.kind() == CreateKeyValueErrorKind::BucketCreate)
+            {
+                break;
+            }
+        }
+        created.map_err(to_delivery_error)
+    }
+
     async fn open_kv_store(&self, creates: bool) -> Result<Option<kv::Store>, DeliveryError> {
         if self.bucket_stream_exists("KV").await? {
             return self
@@ -118,26 +147,21 @@ impl NatsStoreBackend {
                 .map(Some)
                 .map_err(to_delivery_error);
         }
-        let config = kv::Config {
-            bucket: self.bucket.name.clone(),
-            history: 1,
-            max_bytes: if creates {
-                self.query_bucket_size_limit(CHECKPOINT_BYTES).await
-            } else {
-                0
-            },
-            num_replicas: self.bucket.replicas,
-            ..kv::Config::default()
-        };
-        if creates {
-            self.jetstream
-                .create_key_value(config)
-                .await
-                .map(Some)
-                .map_err(to_delivery_error)
-        } else {
-            Ok(None)
+        if !creates {
+            return Ok(None);
         }
+        let create = |num_replicas, max_bytes| {
+            let (jetstream, bucket) = (self.jetstream.clone(), self.bucket.name.clone());
+            let config = kv::Config {
+                bucket,
+                history: 1,
+                max_bytes,
+                num_replicas,
+                ..kv::Config::default()
+            };
+            async move { jetstream.create_key_value(config).await }.boxed()
+        };
+        self.create_with_most_replicas(CHECKPOINT_BYTES, create).await
     }
 
     async fn open_object_store(&self, creates: bool) -> Result<Option<ObjectStore>, DeliveryError> {
@@ -149,25 +173,20 @@ impl NatsStoreBackend {
                 .map(Some)
                 .map_err(to_delivery_error);
         }
-        let config = object_store::Config {
-            bucket: self.bucket.name.clone(),
-            num_replicas: self.bucket.replicas,
-            max_bytes: if creates {
-                self.query_bucket_size_limit(COLLECTION_BYTES).await
-            } else {
-                0
-            },
-            ..object_store::Config::default()
-        };
-        if creates {
-            self.jetstream
-                .create_object_store(config)
-                .await
-                .map(Some)
-                .map_err(to_delivery_error)
-        } else {
-            Ok(None)
+        if !creates {
+            return Ok(None);
         }
+        let create = |num_replicas, max_bytes| {
+            let (jetstream, bucket) = (self.jetstream.clone(), self.bucket.name.clone());
+            let config = object_store::Config {
+                bucket,
+                max_bytes,
+                num_replicas,
+                ..object_store::Config::default()
+            };
+            async move { jetstream.create_object_store(config).await }.boxed()
+        };
+        self.create_with_most_replicas(COLLECTION_BYTES, create).await
     }
 
     async fn open_object_stream(&self) -> Result<Stream<()>, DeliveryError> {
@@ -275,7 +294,7 @@ impl SharedStoreBackend for NatsStoreBackend {
         let (name, mut findings) = (&self.bucket.name, Vec::new());
         let bucket = self.connection.fetch_stream_settings(&format!("{kind}_{name}")).await?;
         let bucket = bucket.unwrap_or_else(|| StreamSettings {
-            num_replicas: self.bucket.replicas,
+            num_replicas: self.bucket.replicas.unwrap_or(3),
             ..StreamSettings::default()
         });
         if bucket.max_age > 0 {
@@ -290,7 +309,7 @@ impl SharedStoreBackend for NatsStoreBackend {
         }
         if bucket.num_replicas == 1 && self.connection.client.server_info().connect_urls.len() > 1 {
             let text = diagnosis!("bucket `{name}` has one replica in a cluster, so it fails with one server")
-                .with_remedy("give it 3 replicas; for a new bucket, set `replicas: 3`");
+                .with_remedy("give it 3 replicas");
             findings.push(Finding::warning(what, text));
         }
         Ok(findings)
@@ -423,7 +442,11 @@ impl SharedStoreBackend for NatsStoreBackend {
             .run_while_connected(async { self.jetstream.query_account().await.map_err(to_delivery_error) })
             .await?;
         // An account can have other limits for each number of replicas.
-        let (limit, used) = match account.tiers.get(&format!("R{}", self.bucket.replicas)) {
+        let (limit, used) = match self
+            .replica_choices()
+            .iter()
+            .find_map(|replicas| account.tiers.get(&format!("R{replicas}")))
+        {
             Some(tier) => (tier.limits.max_storage, tier.storage),
             None => (account.limits.max_storage, account.storage),
         };

@@ -27,8 +27,18 @@ const VARIABLES: [(&str, &str); 13] = [
 
 impl PostgresDsnBuilder {
     pub(super) fn apply_variables(&mut self, environment: &(impl Environment + ?Sized)) {
+        let has_own_mode = self.mode.is_some();
         for (variable, option) in VARIABLES {
-            let value = environment.libpq_variable(variable).unwrap_or_default();
+            // Where libpq's variable asks for verification, libpq's own file has the CA.
+            let default = || {
+                let is_needed = option == "sslrootcert" && !has_own_mode && self.is_verified();
+                let home = environment.libpq_variable("HOME").filter(|_| is_needed)?;
+                Some(home + "/.postgresql/root.crt").filter(|path| Path::new(path).exists())
+            };
+            let value = environment
+                .libpq_variable(variable)
+                .or_else(default)
+                .unwrap_or_default();
             let value = match (variable, &*value) {
                 ("PGREQUIRESSL", "1") => "require",
                 (_, "")
@@ -47,14 +57,17 @@ impl PostgresDsnBuilder {
         }
     }
 
+    fn is_verified(&self) -> bool {
+        matches!(self.mode, Some(SslMode::VerifyCa | SslMode::VerifyFull))
+    }
+
     fn takes_variable(&self, option: &str, value: &str) -> bool {
-        let is_verified = matches!(self.mode, Some(SslMode::VerifyCa | SslMode::VerifyFull));
         match option {
             _ if self.given.contains(&option) => false,
             "sslmode" => self.mode.is_none(),
             _ if option.starts_with("ssl") && self.mode == Some(SslMode::Disable) => false,
             // libpq ignores a missing file, unless it must verify the server with it.
-            "sslrootcert" if is_verified || value == "system" => true,
+            "sslrootcert" if self.is_verified() || value == "system" => true,
             "sslrootcert" | "sslcert" | "sslkey" => Path::new(value).exists(),
             _ => true,
         }
@@ -107,6 +120,19 @@ mod tests {
         ] {
             let error = mode("", &format!("PGSSLMODE=verify-full {variable}")).unwrap_err();
             assert!(error.contains(variable.split('=').next().unwrap()), "{error}");
+        }
+    }
+
+    #[test]
+    fn a_mode_from_the_variable_takes_the_ca_from_the_file_of_libpq() {
+        let home = tempfile::tempdir().unwrap();
+        std::fs::create_dir(home.path().join(".postgresql")).unwrap();
+        std::fs::write(home.path().join(".postgresql/root.crt"), "").unwrap();
+        let variables = [("PGSSLMODE", "verify-full"), ("HOME", home.path().to_str().unwrap())];
+        let variables = BTreeMap::from(variables.map(|(name, value)| (name.to_owned(), value.to_owned())));
+        for (dsn, expected) in [("host=h", true), ("host=h sslmode=verify-full", false)] {
+            let ssl = PostgresDsn::parse_with_variables(dsn, &variables).unwrap().ssl;
+            assert_eq!(format!("{ssl:?}").contains("root.crt"), expected, "{dsn}");
         }
     }
 }

@@ -47,8 +47,8 @@ fn strip_leading_payload_segment(path: &mut Vec<String>) {
 }
 
 fn add_rules_without_payload_prefix(mask: &mut MaskConfig) {
-    for MaskRule { path, action } in mask.rules.clone() {
-        let text = path.to_string();
+    for rule in mask.rules.clone() {
+        let text = rule.path.to_string();
         let rest = text.strip_prefix("payload.").filter(|rest| {
             rest.split(['.', '['])
                 .next()
@@ -56,7 +56,7 @@ fn add_rules_without_payload_prefix(mask: &mut MaskConfig) {
         });
         let path = rest.and_then(|rest| EventPath::parse(rest).ok());
         if let Some(path) = path.filter(|path| mask.rules.iter().all(|rule| rule.path != *path)) {
-            mask.rules.push(MaskRule { path, action });
+            mask.rules.push(MaskRule { path, ..rule });
         }
     }
 }

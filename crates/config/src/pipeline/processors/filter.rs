@@ -18,6 +18,7 @@ use crate::pipeline::template::warn_of_unknown_source_field;
 use crate::reader::{ConfigField, ConfigReader, ReadResult};
 use crate::syntax::pattern::OutboxPattern;
 use crate::syntax::route;
+use crate::syntax::template::path_from_column;
 
 /// A processor that decides which changes continue through the pipeline. A change is kept unless a setting here
 /// excludes it.
@@ -34,9 +35,19 @@ pub struct FilterConfig {
     pub operations: Option<Vec<Operation>>,
     pub conditions: Vec<FilterCondition>,
     pub demand: MatchMode,
+    pub is_optional: bool,
 }
 
 impl FilterConfig {
+    /// The fields whose absence may be a mistake in the file.
+    pub fn expected_fields(&self) -> impl Iterator<Item = &[String]> {
+        let conditions = self
+            .conditions
+            .iter()
+            .filter(|condition| !self.is_optional && !matches!(condition.test, FieldTest::Exists(false)));
+        conditions.filter_map(|condition| path_from_column(&condition.field))
+    }
+
     /// A text that changes with each setting that decides which changes are dropped.
     pub fn describe_choice(&self) -> String {
         let patterns = [&self.tables, &self.kept_tables.include, &self.kept_tables.exclude];
@@ -106,6 +117,9 @@ keys! {
         conditions: Vec<Vec<FilterCondition>> = conditions_parser().or_empty().named("where").only_in_tailpost_files(),
         /// Also filters outbox events. `tables` may then name message prefixes.
         outboxes: bool = boolean().with_default(false).only_in_tailpost_files(),
+        /// Tests events although they [seem to spell a field differently](../operate/filters.md#filters), or their table
+        /// lacks it.
+        optional: bool = boolean().with_default(false),
         /// The tables whose changes a filter keeps.
         kept_tables: KeptTables =
             mapping(KeptTableKeys::section().map_to_settings()).or_empty().named("tables").only_in_deltaforge_files(),
@@ -195,6 +209,7 @@ fn build_filter(
         operations: keys.ops.value?.or(keys.deltaforge_ops.value?),
         conditions: [keys.conditions.value?.concat(), keys.fields.value?].concat(),
         demand: keys.demand.value?,
+        is_optional: keys.optional.value?,
     })
 }
 

@@ -1,28 +1,85 @@
-//! Finds valid settings whose effect is probably not what the file's author expects.
+//! Finds processors whose effect is not what the file's author expects.
 
 use tailpost_core::report::{Diagnosis, diagnosis};
 
-use crate::pipeline::{KeyRule, OutboxConfig, ProcessorConfig, SourceConfig, TopicRule};
+use crate::pipeline::{
+    FieldNames, KeyRule, MaskConfig, MaskRule, OutboxConfig, ProcessorConfig, SourceConfig, TopicRule,
+};
 
-pub(in crate::pipeline) fn describe_likely_mistake(
+/// The reason to refuse a filter or mask that would miss its fields; `None` for any other processor.
+pub(in crate::pipeline) fn describe_bypass(
     processor: &ProcessorConfig,
+    processors: &[ProcessorConfig],
     source: &SourceConfig,
-    has_sink_topic: bool,
-) -> Option<Diagnosis> {
+) -> Option<String> {
+    let outboxes = Vec::from_iter(processors.iter().filter_map(ProcessorConfig::as_outbox));
     match processor {
-        ProcessorConfig::Filter(filter) if !filter.outboxes && !source.selects_non_outbox_tables() => Some(
-            diagnosis!(
-                "processor `{}` has no effect, because the source selects only outboxes",
+        ProcessorConfig::Filter(filter) if !filter.outboxes => (!source.selects_non_outbox_tables()).then(|| {
+            format!(
+                "processor `{}` has no effect, because the source selects only outboxes: add `outboxes: true`",
                 filter.id
             )
-            .with_remedy("add `outboxes: true`"),
-        ),
-        _ => describe_renamed_template_field(processor.as_outbox()?, has_sink_topic),
+        }),
+        ProcessorConfig::Mask(mask) => {
+            let is_masked = |name: &String| mask.rules.iter().any(|rule| rule.begins_at(name));
+            let (named, other) = find_partly_read_list(&outboxes, is_masked)
+                .or_else(|| find_renamed_payload(mask, &outboxes, source))?;
+            Some(format!(
+                "processor `{}` masks `{named}`, but the outbox processor reads `{other}`, and masks do not follow \
+                 `columns`: write the rules for `{other}`",
+                mask.id
+            ))
+        }
+        ProcessorConfig::Outbox(_) | ProcessorConfig::Filter(_) | ProcessorConfig::Validate(_) => None,
     }
 }
 
+/// A name that is read, and another name of the same list that is not.
+fn find_partly_read_list<'o>(
+    outboxes: &[&'o OutboxConfig],
+    is_read: impl Fn(&String) -> bool,
+) -> Option<(&'o str, &'o str)> {
+    outboxes
+        .iter()
+        .flat_map(|outbox| outbox.name_lists())
+        .find_map(|names| {
+            let (read, unread) = (
+                names.all().find(|name| is_read(name))?,
+                names.all().find(|name| !is_read(name))?,
+            );
+            Some((read.as_str(), unread.as_str()))
+        })
+}
+
+/// Messages and documents have no columns that could show a rule for `payload` to be in vain.
+fn find_renamed_payload<'o>(
+    mask: &MaskConfig,
+    outboxes: &[&'o OutboxConfig],
+    source: &SourceConfig,
+) -> Option<(&'o str, &'o str)> {
+    const PAYLOAD: &str = "payload";
+    let has_sql_tables =
+        source.as_mongodb().is_none() && (source.selects_outbox_tables() || source.selects_non_outbox_tables());
+    let is_read = |rule: &MaskRule, names: &FieldNames| rule.begins_at(names.split('.').next().unwrap_or_default());
+    let mut payloads = outboxes.iter().map(|outbox| &outbox.columns.payload.name);
+    let is_in_vain = mask
+        .rules
+        .iter()
+        .any(|rule| !rule.is_optional && rule.begins_at(PAYLOAD))
+        && !payloads
+            .clone()
+            .any(|names| mask.rules.iter().any(|rule| is_read(rule, names)));
+    Some((
+        PAYLOAD,
+        payloads.next().filter(|_| is_in_vain && !has_sql_tables)?.as_str(),
+    ))
+}
+
 /// Earlier versions found no such field, and published the event without its key or to the default topic.
-fn describe_renamed_template_field(outbox: &OutboxConfig, has_sink_topic: bool) -> Option<Diagnosis> {
+pub(in crate::pipeline) fn describe_renamed_template_field(
+    outbox: &OutboxConfig,
+    has_sink_topic: bool,
+) -> Option<Diagnosis> {
     let topic = outbox
         .topic
         .as_ref()
@@ -37,8 +94,9 @@ fn describe_renamed_template_field(outbox: &OutboxConfig, has_sink_topic: bool) 
                 outbox
                     .columns
                     .standard_to_custom_names()
-                    .find(|(standard, _)| standard == name)
+                    .find(|(standard, names)| standard == name && !names.is_list())
             })?;
+            let column = column.as_str();
             Some(
                 diagnosis!(
                     "`${{{standard}}}` in `{setting}` reads `{column}`. Older versions of tailpost did not, so an \

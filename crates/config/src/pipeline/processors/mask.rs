@@ -2,16 +2,18 @@
 
 use secrecy::SecretString;
 
-use super::{check_processor_id_unique, define_processor_id_key};
+use tailpost_core::row::Table;
+
+use super::{ProcessorConfig, check_processor_id_unique, column_names_match_loosely, define_processor_id_key};
 use crate::document::NodeValue;
 use crate::error::FileProblem;
 use crate::error::text::describe_value;
 use crate::key::{
-    ConfigValueParser, KeyValue, Section, ValueDescription, describe_text_format, integer, keys, keyword_enum, list,
-    mapping, name_pattern_list, secret, text,
+    ConfigValueParser, KeyValue, Section, ValueDescription, boolean, describe_text_format, integer, keys, keyword_enum,
+    list, mapping, name_pattern_list, secret, text,
 };
 use crate::reader::{ConfigField, ConfigReader, ReadResult};
-use crate::syntax::path::EventPath;
+use crate::syntax::path::{EventPath, PathStep};
 use crate::syntax::pattern::OutboxPattern;
 
 keys! {
@@ -38,6 +40,38 @@ keys! {
 pub struct MaskRule {
     pub path: EventPath,
     pub action: MaskAction,
+    pub is_optional: bool,
+}
+
+impl MaskRule {
+    /// The column or top-level member at which the path begins; `None` if it begins with an index.
+    pub fn first_name(&self) -> Option<&String> {
+        match self.path.steps().first()? {
+            PathStep::Member(name) => Some(name),
+            PathStep::Item(_) | PathStep::EveryItem => None,
+        }
+    }
+
+    /// Whether the path begins at this column. A rule for `id` leaves MongoDB's own key alone.
+    pub fn begins_at(&self, column: &str) -> bool {
+        self.first_name()
+            .is_some_and(|name| name == column || column != "_id" && column_names_match_loosely(name, column))
+    }
+}
+
+/// The first of these columns that a mask changes.
+pub fn find_masked_column<'c>(
+    processors: &[ProcessorConfig],
+    table: &Table,
+    mut columns: impl Iterator<Item = &'c String>,
+) -> Option<&'c String> {
+    let matches =
+        |pattern: &OutboxPattern| pattern.matches_table_with_case(table.name_case, &table.schema, &table.name);
+    let masks = processors.iter().filter_map(ProcessorConfig::as_mask);
+    let rules = masks
+        .filter(|mask| mask.tables.is_empty() || mask.tables.iter().any(matches))
+        .flat_map(|mask| &mask.rules);
+    columns.find(|column| rules.clone().any(|rule| rule.begins_at(column)))
 }
 
 /// How a masking rule changes a value.
@@ -93,10 +127,12 @@ keys! {
         .required(),
         /// The new value, for `replace`.
         value: Option<MaskAction> = mask_replacement_parser().map(MaskAction::Replace).optional(),
-        /// The secret of the HMAC-SHA-256, for `hash`.
+        /// The secret of the HMAC-SHA-256, for `hash`. It needs 16 bytes or more.
         key: Option<MaskAction> = hash_secret_parser().map(MaskAction::Hash).optional(),
         /// The digits after the decimal point, for `round`.
         digits: Option<MaskAction> = integer(0..=30).map(MaskAction::Round).optional(),
+        /// Lets events pass although the rule [seems to miss its value](../operate/filters.md#masking).
+        optional: bool = boolean().with_default(false),
     }
 }
 
@@ -109,7 +145,7 @@ enum ActionKind {
     Round,
 }
 
-/// A hash key shorter than this gets a warning. An attacker can find a short key by brute force, and then test guesses
+/// A hash key shorter than this is refused. An attacker can find a short key by brute force, and then test guesses
 /// for the masked values.
 const MIN_KEY_BYTES: usize = 16;
 
@@ -170,7 +206,12 @@ fn build_mask_rule(reader: &mut ConfigReader<'_>, whole: &ConfigField<'_>, keys:
         })?,
     };
     let path = keys.path.value?;
-    Ok(MaskRule { path, action })
+    let is_optional = keys.optional.value?;
+    Ok(MaskRule {
+        path,
+        action,
+        is_optional,
+    })
 }
 
 /// A path to a value inside an event or its payload.
@@ -225,9 +266,9 @@ fn hash_secret_parser() -> ConfigValueParser<SecretString> {
         if key.len() < MIN_KEY_BYTES {
             let message = format!(
                 "the key is shorter than {MIN_KEY_BYTES} bytes: an attacker can find it by brute force, and then \
-                 guess the masked values"
+                 guess the masked values. Use a longer key, such as the output of `openssl rand -hex 16`"
             );
-            reader.add_warning(field, message);
+            return Err(reader.refuse_value(field, message));
         }
         Ok(SecretString::from(key))
     })

@@ -2,6 +2,7 @@
 
 pub(super) mod eventuate;
 mod filter;
+pub(super) mod key_copies;
 pub(super) mod likely_mistakes;
 mod mask;
 pub(super) mod order;
@@ -10,13 +11,13 @@ mod table_layout;
 mod validate;
 
 pub use filter::{Comparison, FieldTest, FilterCondition, FilterConfig, FilterLiteral, KeptTables, MatchMode};
-pub use mask::{MaskAction, MaskConfig, MaskRule, MaskValue, OnMismatch};
+pub use mask::{MaskAction, MaskConfig, MaskRule, MaskValue, OnMismatch, find_masked_column};
 use order::InspectingProcessor;
 pub use outbox::{
-    AdditionalHeader, BinaryMode, ConnectSchemaSource, DebeziumCloudEvent, DebeziumFormats, DecimalMode, EventIdField,
-    FieldForm, FieldSource, HeaderEncoding, HeaderNames, HeadersSource, IdempotencyConfig, IdempotencyKey,
-    IntervalMode, JsonFieldEncoding, KeyEncoding, KeyRule, OmittedMembers, OnMissing, OnNull, OnUpdate, OutboxColumns,
-    OutboxConfig, PayloadEncoding, RetryColumns, TimeMode, TimestampColumn, TopicRule,
+    AdditionalHeader, BinaryMode, ConnectSchemaSource, DebeziumCloudEvent, DebeziumFormats, DecimalMode, DueField,
+    EventIdField, FieldForm, FieldNames, FieldSource, HeaderEncoding, HeaderNames, HeadersSource, IdempotencyConfig,
+    IdempotencyKey, IntervalMode, JsonFieldEncoding, KeyEncoding, KeyRule, OmittedMembers, OnMissing, OnNull, OnUpdate,
+    OutboxColumns, OutboxConfig, PayloadEncoding, RetryColumns, TimeMode, TimestampColumn, TopicRule,
 };
 pub use table_layout::{TableLayout, column_names_match_loosely, find_column};
 pub use validate::{
@@ -43,6 +44,13 @@ impl ProcessorConfig {
         match self {
             Self::Outbox(outbox) => Some(outbox),
             Self::Filter(_) | Self::Mask(_) | Self::Validate(_) => None,
+        }
+    }
+
+    pub fn as_mask(&self) -> Option<&MaskConfig> {
+        match self {
+            Self::Mask(mask) => Some(mask),
+            Self::Filter(_) | Self::Outbox(_) | Self::Validate(_) => None,
         }
     }
 }
@@ -93,8 +101,8 @@ pub(super) fn check_processor_id_unique(reader: &mut ConfigReader<'_>, id: &mut 
     }
 }
 
-/// Notes outbox processors that no event can reach, and records which outbox processors precede each `mask` and
-/// `validate` processor.
+/// Notes outbox processors that no event can reach, and records which outbox processors precede each other
+/// processor.
 fn warn_of_unreachable_and_remember_order(
     reader: &mut ConfigReader<'_>,
     field: &ConfigField<'_>,
@@ -106,7 +114,7 @@ fn warn_of_unreachable_and_remember_order(
         let (kind, tables) = match processor {
             ProcessorConfig::Mask(mask) => ("mask", &mask.tables),
             ProcessorConfig::Validate(validate) => ("validate", &validate.tables),
-            ProcessorConfig::Filter(_) => continue,
+            ProcessorConfig::Filter(filter) => ("filter", &filter.tables),
             ProcessorConfig::Outbox(outbox) => {
                 if let Some(earlier) = takes_all {
                     reader.add_warning(

@@ -4,7 +4,7 @@ use crate::pipeline::SourceConfig;
 use crate::reader::{ConfigReader, KeyLocation};
 use crate::syntax::pattern::OutboxPattern;
 
-/// A `mask` or `validate` processor, which must see outbox events before an outbox processor consumes them.
+/// A `filter`, `mask` or `validate` processor, which must see outbox events before an outbox processor consumes them.
 pub(crate) struct InspectingProcessor {
     pub(crate) at: KeyLocation,
     /// The processor's `type` in the pipeline file.
@@ -21,41 +21,75 @@ struct SelectedOutbox {
     is_prefix: bool,
 }
 
-/// Rejects a `mask` or `validate` processor if earlier outbox processors consume all outboxes that it applies to. Adds
-/// a note if they consume only some.
+/// Rejects a `mask` or `validate` processor if an earlier outbox processor consumes an outbox that it applies to.
 pub(crate) fn check_processor_order(
     reader: &mut ConfigReader<'_>,
     source: &SourceConfig,
     inspectors: &[InspectingProcessor],
 ) {
     let outboxes = selected_outboxes(source);
-    for inspector in inspectors {
+    for inspector in inspectors.iter().filter(|inspector| inspector.kind != "filter") {
         let is_for = |outbox: &&SelectedOutbox| {
             inspector.tables.is_empty() || inspector.tables.iter().any(|pattern| patterns_overlap(pattern, outbox))
         };
-        let wanted: Vec<&SelectedOutbox> = outboxes.iter().filter(is_for).collect();
-        let taken = wanted.iter().filter_map(|outbox| {
-            let earlier = inspector
+        let taken = outboxes.iter().filter(is_for).find_map(|outbox| {
+            let (index, _) = inspector
                 .earlier
                 .iter()
-                .find(|(_, tables)| patterns_cover_outbox(tables, outbox));
-            earlier.map(|(index, _)| (*index, outbox.pattern.as_str()))
+                .find(|(_, tables)| patterns_cover_outbox(tables, outbox))?;
+            Some((index, outbox.pattern.as_str()))
         });
-        let taken: Vec<(usize, &str)> = taken.collect();
-        let Some((index, outbox)) = taken.first() else { continue };
-        let taken_first =
-            format!("processors[{index}] takes the events of `{outbox}` before this processor can see them");
-        let kind = inspector.kind;
-        if taken.len() == wanted.len() {
+        if let Some((index, outbox)) = taken {
             let message = format!(
-                "{taken_first}: put processors of type `{kind}` before those of type `outbox`, or name only captured \
-                 tables in `tables`"
+                "processors[{index}] takes the events of `{outbox}` before this processor can see them: put processors \
+                 of type `{}` before those of type `outbox`, or name only the other tables in `tables`",
+                inspector.kind
             );
             reader.refuse_value(&inspector.at, message);
-        } else {
-            reader.add_warning(&inspector.at, taken_first);
         }
     }
+}
+
+/// Rejects a processor that names a table or prefix which the source certainly does not select.
+pub(crate) fn refuse_unselected_tables(
+    reader: &mut ConfigReader<'_>,
+    source: &SourceConfig,
+    inspectors: &[InspectingProcessor],
+) {
+    // Only the server knows whether MySQL's names ignore the case.
+    let is_mysql = matches!(source, SourceConfig::Mysql(_));
+    let parse = |text: &str| OutboxPattern::parse(&if is_mysql { text.to_lowercase() } else { text.to_owned() }).ok();
+    let scope = source.selection_patterns();
+    let tables = scope.outboxes.iter().chain(&scope.tables).map(|text| (text, false));
+    let all = tables.chain(scope.prefixes.iter().map(|text| (text, true)));
+    let selected = Vec::from_iter(all.filter_map(|(text, is_prefix)| {
+        Some(SelectedOutbox {
+            pattern: parse(text)?,
+            is_prefix,
+        })
+    }));
+    for inspector in inspectors {
+        let is_unselected =
+            |pattern: &&OutboxPattern| parse(pattern.as_str()).is_some_and(|pattern| matches_none(&pattern, &selected));
+        if let Some(pattern) = inspector.tables.iter().find(is_unselected) {
+            let message = format!(
+                "`{}` in `tables` matches nothing that the source selects, which is {}: correct or remove it",
+                pattern.as_str(),
+                list_patterns(&selected)
+            );
+            reader.refuse_value(&inspector.at, message);
+        }
+    }
+}
+
+fn matches_none(pattern: &OutboxPattern, selected: &[SelectedOutbox]) -> bool {
+    let is_other =
+        |outbox: &SelectedOutbox| is_overlap_check_exact(pattern, outbox) && !patterns_overlap(pattern, outbox);
+    !selected.is_empty() && selected.iter().all(is_other)
+}
+
+fn list_patterns(selected: &[SelectedOutbox]) -> String {
+    Vec::from_iter(selected.iter().map(|outbox| format!("`{}`", outbox.pattern.as_str()))).join(", ")
 }
 
 /// Adds a note for each processor's `tables` pattern that certainly matches no outbox of the source.
@@ -65,17 +99,11 @@ pub(crate) fn warn_of_unmatched_patterns(
     named: &[(KeyLocation, OutboxPattern)],
 ) {
     let outboxes = selected_outboxes(source);
-    let known: Vec<String> = outboxes
-        .iter()
-        .map(|outbox| format!("`{}`", outbox.pattern.as_str()))
-        .collect();
     for (field, pattern) in named {
-        let is_other =
-            |outbox: &SelectedOutbox| is_overlap_check_exact(pattern, outbox) && !patterns_overlap(pattern, outbox);
-        if !outboxes.is_empty() && outboxes.iter().all(is_other) {
+        if matches_none(pattern, &outboxes) {
             let message = format!(
                 "matches no outbox of the source, which has {}: events that no processor takes are unroutable",
-                known.join(", ")
+                list_patterns(&outboxes)
             );
             reader.add_warning(field, message);
         }

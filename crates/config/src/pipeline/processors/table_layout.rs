@@ -49,6 +49,18 @@ impl TableLayout {
         named.map_or("", |(name, _)| name)
     }
 
+    /// The other places of an unpacked event that can hold its key, as paths of a mask.
+    pub(crate) fn copies_of_key(self) -> &'static [&'static str] {
+        match self {
+            Self::MassTransit => &["headers.CorrelationId"],
+            Self::NServiceBus => &["headers['NServiceBus.CorrelationId']"],
+            Self::Cap => &["headers['cap-kafka-key']"],
+            Self::Wolverine => &["group_id", "headers['group-id']"],
+            Self::Eventuate => &["headers.PARTITION_ID", "headers['event-aggregate-id']"],
+            Self::SpringModulith | Self::Namastack => &[],
+        }
+    }
+
     /// The columns without which a row cannot be read.
     pub fn required_columns(self) -> &'static [&'static str] {
         match self {
@@ -86,11 +98,11 @@ pub fn find_column(table: &Table, name: &str) -> Option<usize> {
     table.column_index(name).or_else(similar)
 }
 
-/// Whether two names mean the same column of a library's table. Naming conventions change the case and add underscores.
+/// Whether two names mean the same column or member. Naming conventions change the case, and add `_` or `-`.
 pub fn column_names_match_loosely(one: &str, other: &str) -> bool {
-    fn lowercase_without_underscores(name: &str) -> impl Iterator<Item = u8> {
-        let letters = name.bytes().filter(|byte| *byte != b'_');
+    fn lowercase_without_separators(name: &str) -> impl Iterator<Item = u8> {
+        let letters = name.bytes().filter(|byte| !b"_-".contains(byte));
         letters.map(|byte| byte.to_ascii_lowercase())
     }
-    lowercase_without_underscores(one).eq(lowercase_without_underscores(other))
+    lowercase_without_separators(one).eq(lowercase_without_separators(other))
 }

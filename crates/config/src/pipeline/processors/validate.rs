@@ -78,6 +78,8 @@ pub enum BrokenRuleAction {
     /// Let the event pass, count the violation, and log a warning.
     #[default]
     Warn,
+    /// Apply the policy `errors.invalid`.
+    Invalid,
     DeadLetter,
     Halt,
 }
@@ -184,7 +186,7 @@ keys! {
         /// The fields of the idempotency key.
         key: Vec<Vec<String>> = field_paths_parser().with_missing_key_hint("a list of the fields that make up the idempotency key").required(),
         /// The action if a known key has another payload.
-        on_conflict: BrokenRuleAction = define_rule_action_key(),
+        on_conflict: BrokenRuleAction = rule_action_parser().with_computed_default(|_| BrokenRuleAction::Invalid).with_documented_default("the event is `invalid`"),
         /// The number of recently seen keys to remember.
         max_keys: usize = define_rule_capacity_key(),
     }
@@ -312,21 +314,24 @@ fn load_schema_folder(
     })
 }
 
-/// The action for an event that breaks the rule `sequence` or `unique`.
 fn define_rule_action_key() -> ConfigKey<BrokenRuleAction> {
+    rule_action_parser().with_default("warn")
+}
+
+/// The action for an event that breaks the rule `sequence` or `unique`.
+fn rule_action_parser() -> ConfigValueParser<BrokenRuleAction> {
     let action = keyword_enum([
         ("ignore", BrokenRuleAction::Ignore),
         ("warn", BrokenRuleAction::Warn),
         ("dead_letter", BrokenRuleAction::DeadLetter),
         ("halt", BrokenRuleAction::Halt),
     ]);
-    let action = action.and_then(|reader, field, action| {
+    action.and_then(|reader, field, action| {
         if action == BrokenRuleAction::DeadLetter {
             reader.facts.dead_letter_actions.push(field.at.clone());
         }
         Ok(action)
-    });
-    action.with_default("warn")
+    })
 }
 
 /// The number of aggregates or keys that a `sequence` or `unique` rule remembers.

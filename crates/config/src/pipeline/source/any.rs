@@ -121,6 +121,11 @@ impl SourceConfig {
         Some(mongodb)
     }
 
+    /// Whether all rows of a table have the same columns, unlike the documents of a collection.
+    pub fn has_fixed_columns(&self) -> bool {
+        self.as_mongodb().is_none()
+    }
+
     /// The database that the DSN of MySQL or MariaDB names.
     pub fn mysql_database(&self) -> Option<String> {
         let Self::Mysql(mysql) = self else { return None };

@@ -149,7 +149,7 @@ pub(in crate::pipeline) fn adapt_processors_to_documents(processors: &mut [Proce
         };
         outbox.reads_documents = true;
         if outbox.columns.event_id == EventIdField::Default {
-            outbox.columns.event_id = EventIdField::Named(MongodbSourceConfig::KEY.to_owned());
+            outbox.columns.event_id = EventIdField::Named(MongodbSourceConfig::KEY.into());
         }
     }
 }

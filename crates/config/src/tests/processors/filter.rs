@@ -63,7 +63,8 @@ fn every_key_of_a_filter_is_read() {
     let keys = "id: placed\ntables: [public.orders, 'l*']\noutboxes: true\nops: [insert, update, delete, truncate]\nwhere:\n  \
                 status: {eq: placed}\n  before.customer.id: {ne: 5, exists: true}\n  paid: {in: [true, 'no', 1]}\n  \
                 kind: {not_in: [a]}\n  total: {gt: 1, gte: 2, lt: 3, lte: '2026'}\n  name: {regex: 'a$|${b}'}\n";
-    let found = filter(&ours(keys.replace("|${b}", "|b").as_str()));
+    let found =
+        filter(&ours(keys.replace("|${b}", "|b").as_str()).replace("tables: [orders]", "tables: [orders, lines]"));
     assert_eq!(
         (found.id.as_str(), found.outboxes, found.demand),
         ("placed", true, MatchMode::All)

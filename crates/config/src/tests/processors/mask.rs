@@ -196,15 +196,13 @@ fn a_mask_rule_shadowed_by_another_rule_is_refused() {
 }
 
 #[test]
-fn a_short_hash_secret_gives_a_warning_that_does_not_show_the_secret() {
-    let text = with_rules(&["path: a, action: hash, key: hunter2"]);
-    let notes = notes(&text);
-    assert_eq!(notes.len(), 1);
+fn a_short_hash_secret_is_refused_and_not_shown() {
+    let line = violation(&with_rules(&["path: a, action: hash, key: hunter2"]));
     assert!(
-        notes[0].contains("rules[0].key: the key is shorter than 16 bytes"),
-        "{notes:?}"
+        line.contains("rules[0].key: the key is shorter than 16 bytes"),
+        "{line}"
     );
-    assert!(!notes[0].contains("hunter2"));
+    assert!(!line.contains("hunter2"));
 }
 
 /// The types of processors that must see outbox events before these are taken.
@@ -244,7 +242,7 @@ fn a_processor_shadowed_by_an_earlier_outbox_processor_is_refused() {
             let line = violation(&text);
             let expected = format!(
                 "spec.processors[1]: processors[0] takes the events of `{taken}` before this processor can see them: \
-                 put processors of type `{kind}` before those of type `outbox`, or name only captured tables in \
+                 put processors of type `{kind}` before those of type `outbox`, or name only the other tables in \
                  `tables`"
             );
             assert!(line.contains(&expected), "{text}{line}");
@@ -259,12 +257,10 @@ fn a_processor_shadowed_by_an_earlier_outbox_processor_is_refused() {
             assert!(!notes.iter().any(|note| note.contains("can see them")), "{notes:?}");
         }
         let text = in_order(&[("outbox", "orders_outbox"), (kind, ""), ("outbox", "")]);
-        let noted = notes(&text);
+        let line = violation(&text);
         assert!(
-            noted[0].ends_with(
-                "spec.processors[1]: processors[0] takes the events of `shop.orders_outbox` before this processor can see them"
-            ),
-            "{noted:?}"
+            line.contains("processors[0] takes the events of `shop.orders_outbox` before"),
+            "{line}"
         );
         assert!(notes(&in_order(&[(kind, ""), ("outbox", "")])).is_empty());
     }

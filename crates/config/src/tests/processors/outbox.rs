@@ -368,18 +368,15 @@ fn timestamp_partition_headers_and_trace_columns_are_read() {
     let plain = columns("{timestamp: created_at, partition: part}");
     let time = |unit| {
         Some(TimestampColumn {
-            name: "created_at".to_owned(),
+            name: "created_at".into(),
             unit,
         })
     };
-    assert_eq!(
-        (plain.timestamp, plain.partition.as_deref()),
-        (time(None), Some("part"))
-    );
+    assert_eq!((plain.timestamp, plain.partition), (time(None), Some("part".into())));
     let carried = columns("{headers: meta, trace: tracingspancontext}");
     assert_eq!(
-        (carried.headers, carried.trace.as_deref()),
-        (Some("meta".to_owned().into()), Some("tracingspancontext"))
+        (carried.headers, carried.trace),
+        (Some("meta".to_owned().into()), Some("tracingspancontext".into()))
     );
     let with_unit = columns("{timestamp: {column: created_at, unit: us}}");
     assert_eq!(with_unit.timestamp, time(Some(TimeUnit::Micros)));
@@ -387,7 +384,7 @@ fn timestamp_partition_headers_and_trace_columns_are_read() {
         ("{timestamp: {unit: us}}", "columns.timestamp.column: missing"),
         ("{timestamp: {column: a, unit: minutes}}", "columns.timestamp.unit: "),
         ("{timestamp: ''}", "columns.timestamp: "),
-        ("{timestamp: [a]}", "columns.timestamp: "),
+        ("{timestamp: []}", "columns.timestamp: "),
         ("{partition: 1}", "columns.partition: "),
     ] {
         let line = violation(&outbox_with(&format!("columns: {text}")));

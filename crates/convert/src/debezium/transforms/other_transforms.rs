@@ -130,6 +130,7 @@ pub(in crate::debezium) fn convert_skipped_operations(
     let option = given
         .as_ref()
         .map_or(by_default!("skipped.operations"), |given| given.option.as_str());
+    conversion.skips_updates = skips("u");
     if has_outbox_tables && skips("c") {
         conversion.report_unsupported(
             option,

@@ -540,21 +540,26 @@ fn set_row_update_policy(
     router: &mut Transform,
     are_messages: bool,
 ) {
-    let Some(given) = router.settings.take("table.op.invalid.behavior") else {
+    let given = take_router_option(router, "table.op.invalid.behavior", "warn");
+    if are_messages || conversion.skips_updates {
+        if given.is_given {
+            conversion.report_not_needed(&given.option, "no UPDATE reaches the event router");
+        }
         return;
-    };
-    if are_messages {
-        return conversion.report_not_needed(
-            &given.option,
-            "the events are messages in the log, which cannot be updated",
-        );
     }
     let word = match given.value.to_ascii_lowercase().as_str() {
         "fatal" => "halt",
         "warn" | "error" => "warn",
         _ => "skip",
     };
-    conversion.set_key_and_report_converted(processor, PROCESSOR, "on_update", YamlNode::text(word), &given.option);
+    set_from_router_option(
+        conversion,
+        processor,
+        PROCESSOR,
+        "on_update",
+        YamlNode::text(word),
+        &given,
+    );
 }
 
 #[cfg(test)]

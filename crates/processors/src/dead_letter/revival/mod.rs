@@ -13,7 +13,7 @@ use tailpost_core::report::Failure;
 
 use super::context::{EventContext, IncompleteReason, RefusalKind};
 use super::event_position::PositionDetails;
-use super::masks::{self, AppliedMasks};
+use super::masks::{self, AppliedMasks, RulesApplied};
 use super::rows::RowChangeMetadata;
 
 /// An event, and the processors that it still has to go through.
@@ -58,8 +58,14 @@ pub fn restore_for_replay(
         )?,
         None => {
             let (event, _) = rebuild_event(stored, guess_context_for_old_format(stored, &pipeline.source)?)?;
-            let applied = guess_applied_mask_rules(&pipeline.processors, &event, is_masked)?;
-            (event, applied)
+            let names = guess_applied_mask_rules(&pipeline.processors, &event, is_masked)?;
+            (
+                event,
+                RulesApplied {
+                    names,
+                    after_refusal: 0,
+                },
+            )
         }
     };
     let mut processors = pipeline.processors.clone();
@@ -88,7 +94,7 @@ fn refusal_kind(stored: &StoredEvent<'_>) -> RefusalKind {
 fn rebuild_event(
     stored: &StoredEvent<'_>,
     mut context: EventContext,
-) -> Result<(ChangeEvent, Vec<String>), RestoreError> {
+) -> Result<(ChangeEvent, RulesApplied), RestoreError> {
     if is_malformed_outbox_library_row(stored) {
         // No mask has reached into the row.
         (context.damage, context.masked) = (None, Vec::new());
@@ -123,7 +129,14 @@ fn rebuild_event(
             .origin
             .map(|(name, lsn)| Arc::new(ReplicationOrigin { name, lsn: Lsn(lsn) })),
     };
-    Ok((event, context.masked))
+    let after_refusal = context.masked_after_refusal.unwrap_or_default();
+    Ok((
+        event,
+        RulesApplied {
+            names: context.masked,
+            after_refusal,
+        },
+    ))
 }
 
 /// The context of a dead letter of an earlier version. Only its error text tells an outbox from a captured table, and a
@@ -146,6 +159,7 @@ fn guess_context_for_old_format(stored: &StoredEvent<'_>, source: &SourceConfig)
         origin: None,
         row: row.map(|shape| shape.ok_or(RestoreError::Malformed)).transpose()?,
         masked: Vec::new(),
+        masked_after_refusal: None,
         damage: None,
     })
 }

@@ -27,7 +27,7 @@ fn pipeline(processors: &[&str]) -> Pipeline {
         "{{apiVersion: tailpost/v1, kind: Pipeline, metadata: {{name: p}}, spec: {{\
          source: {{type: postgres, config: {{id: s, dsn: 'postgres://u@h/shop', slot: s, publication: p, \
          outbox: {{prefixes: [outbox], tables: [public.orders_outbox]}}}}}}, processors: [{}], \
-         sinks: [{{type: kafka, config: {{id: k, brokers: 'h:1'}}}}], dead_letter: {{type: kafka, config: {{topic: dead}}}}}}}}",
+         sinks: [{{type: kafka, config: {{id: k, brokers: 'h:1'}}}}], dead_letter: {{type: kafka, config: {{topic: dead, unmasked: store}}}}}}}}",
         processors.join(", ")
     );
     std::fs::write(&path, text).unwrap();
@@ -103,7 +103,7 @@ fn an_event_with_a_mask_path_mismatch_fails_again_on_replay() {
 }
 
 #[test]
-fn replay_refuses_a_dead_letter_whose_masking_failed_halfway() {
+fn a_failed_rule_changes_nothing_so_only_a_dead_letter_of_an_earlier_version_is_refused() {
     let half = r#"{"payload":{"items":[{"email":"a"},[]]}}"#;
     for (rule, content) in [
         ("{path: payload.email, action: round, digits: 1}", CONTENT),
@@ -112,7 +112,7 @@ fn replay_refuses_a_dead_letter_whose_masking_failed_halfway() {
         let letter = dead_letter(&[&mask(&[rule]), LENIENT], message(content));
         assert_eq!(
             replay(&letter, &[LENIENT], None),
-            Err(RestoreError::Damaged(IncompleteReason::HalfMasked))
+            Ok(first_delivery(&[LENIENT], message(content)))
         );
         assert_eq!(
             replay(&without_context(letter), &[LENIENT], None),

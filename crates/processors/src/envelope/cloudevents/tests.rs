@@ -290,7 +290,7 @@ fn the_timestamp_column_sets_ce_time_and_the_record_timestamp() {
     let outbox = pipeline::OutboxConfig {
         columns: pipeline::OutboxColumns {
             timestamp: Some(TimestampColumn {
-                name: "at".to_owned(),
+                name: "at".into(),
                 unit: None,
             }),
             ..pipeline::OutboxColumns::default()

@@ -1,6 +1,7 @@
 //! Properties that hold for any document.
 
 use proptest::prelude::*;
+use tailpost_config::pipeline::{MaskAction, MaskValue};
 
 use super::{hash, mask, replaced_by, rule};
 use crate::mask::*;

@@ -87,7 +87,7 @@ impl<'s> DebeziumCellFormat<'s> {
             },
             SqlScalar::Bits { .. } => bit_string_to_java_bitset_bytes(text).map(ConnectValue::Binary),
             SqlScalar::Binary => self.convert_bytes(&hex::decode(text.strip_prefix(r"\x")?.as_bytes())?.into()),
-            SqlScalar::Int16 | SqlScalar::Int32 | SqlScalar::Int64 => {
+            SqlScalar::Int16 | SqlScalar::Int32 | SqlScalar::Int64 | SqlScalar::ObjectId => {
                 json::is_number(text.as_bytes()).then_some(ConnectValue::Literal(cell))
             }
             SqlScalar::Year => text.parse::<u16>().ok().map(ConnectValue::from_literal),
@@ -122,7 +122,7 @@ impl<'s> DebeziumCellFormat<'s> {
             }
             SqlScalar::Int16 => plain("int16"),
             SqlScalar::Int32 => plain("int32"),
-            SqlScalar::Int64 => plain("int64"),
+            SqlScalar::Int64 | SqlScalar::ObjectId => plain("int64"),
             SqlScalar::Float32 => plain("float"),
             SqlScalar::Float64 => plain("double"),
             SqlScalar::Decimal { .. } | SqlScalar::VariableDecimal | SqlScalar::Money => {

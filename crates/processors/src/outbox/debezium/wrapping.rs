@@ -83,10 +83,10 @@ impl ValueSchemaDeriver {
     fn new(config: &OutboxConfig, source_id: &str, payload: FieldSlot, names: &mut FieldRegistry) -> Option<Self> {
         let columns = DebeziumColumnReader::new(config)
             .filter(|_| config.payload_schema == Some(ConnectSchemaSource::Derived))?;
-        let routed_by = names.register_name_or_dotted_path(match &config.topic {
-            Some(TopicRule::Route(route)) => &route.by,
-            Some(TopicRule::Template(_)) | None => &config.columns.aggregate_type,
-        });
+        let routed_by = match &config.topic {
+            Some(TopicRule::Route(route)) => names.register_name_or_dotted_path(&route.by),
+            Some(TopicRule::Template(_)) | None => names.register_names(&config.columns.aggregate_type),
+        };
         let members = config
             .envelope_fields
             .iter()

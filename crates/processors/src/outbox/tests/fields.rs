@@ -149,14 +149,14 @@ fn the_commit_time_is_rounded_down_to_milliseconds() {
 #[test]
 fn on_missing_reject_refuses_an_event_that_lacks_a_configured_field() {
     let time = TimestampColumn {
-        name: "at".to_owned(),
+        name: "at".into(),
         unit: None,
     };
     let columns = OutboxColumns {
         timestamp: Some(time),
-        partition: Some("part".to_owned()),
+        partition: Some("part".into()),
         headers: Some("meta".to_owned().into()),
-        trace: Some("span".to_owned()),
+        trace: Some("span".into()),
         ..OutboxColumns::default()
     };
     let config = |on_missing, key| Config {
@@ -199,7 +199,7 @@ fn the_record_timestamp_comes_from_the_event_field_if_present() {
     let config = |unit| Config {
         columns: OutboxColumns {
             timestamp: Some(TimestampColumn {
-                name: "at".to_owned(),
+                name: "at".into(),
                 unit,
             }),
             ..OutboxColumns::default()
@@ -248,7 +248,7 @@ fn a_record_goes_to_the_partition_that_the_event_names() {
     let partition = |number: &str| {
         let config = Config {
             columns: OutboxColumns {
-                partition: Some("part".to_owned()),
+                partition: Some("part".into()),
                 ..OutboxColumns::default()
             },
             ..outbox()

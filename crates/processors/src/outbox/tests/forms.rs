@@ -4,11 +4,13 @@ use proptest::prelude::*;
 use tailpost_config::pipeline::{FieldSource, HeadersSource};
 
 use super::*;
-use crate::Notice;
 
 fn field(name: &str, form: FieldForm) -> FieldSource {
     let name = name.to_owned();
-    FieldSource { name, form }
+    FieldSource {
+        name: name.into(),
+        form,
+    }
 }
 
 fn binary(bytes: &'static [u8]) -> CellValue {
@@ -126,7 +128,7 @@ fn the_origin_of_a_row_gives_topic_key_headers_and_id_unless_the_row_has_such_a_
     };
     config.columns.event_id = EventIdField::Joined {
         scope: vec!["source.db".to_owned()],
-        name: "id".to_owned(),
+        name: "id".into(),
     };
     let mut chain = only(config);
     for (source, database) in [("/shop/orders", "shop"), (r#"{"db": "own"}"#, "own")] {
@@ -151,22 +153,5 @@ fn a_message_has_its_prefix_as_its_table_whatever_its_content() {
     for (prefix, content) in [("orders", ORDER), ("bytes", "\u{8}\u{1}"), ("orders", "[]")] {
         let record = published(chain.process(message_to(prefix, content)));
         assert_eq!((&*record.topic, header(&record, "from")), (prefix, Some(prefix)));
-    }
-}
-
-#[test]
-fn only_the_first_null_value_is_reported_and_none_if_tombstones_are_meant() {
-    for (tombstone_on_empty, expected) in [(false, [0, 1, 0]), (true, [0, 0, 0])] {
-        let mut chain = only(Config {
-            tombstone_on_empty,
-            ..outbox()
-        });
-        let counts = [text("1"), CellValue::Null, CellValue::Null].map(|payload| {
-            published(chain.process(outbox_row(&[("payload", ColumnKind::Text, payload)])));
-            let mut count = 0;
-            chain.drain_notices(|_, notice| count += usize::from(matches!(notice, Notice::NullValue(_))));
-            count
-        });
-        assert_eq!(counts, expected);
     }
 }

@@ -77,7 +77,7 @@ fn header_values_are_json_encoded_if_configured() {
         on_null: OnNull::Keep,
         columns: OutboxColumns {
             headers: Some("meta".to_owned().into()),
-            trace: Some("trace".to_owned()),
+            trace: Some("trace".into()),
             ..OutboxColumns::default()
         },
         additional_headers: ["n", "s", "b", "none", "missing", "o"]
@@ -268,7 +268,7 @@ fn the_headers_and_trace_fields_of_an_event_become_record_headers() {
     let config = || Config {
         columns: OutboxColumns {
             headers: Some("meta".to_owned().into()),
-            trace: Some("span".to_owned()),
+            trace: Some("span".into()),
             ..OutboxColumns::default()
         },
         header_names: HeaderNames {
@@ -313,7 +313,7 @@ fn a_header_from_a_template_follows_aliases_on_null_and_on_missing() {
             on_missing,
             ..outbox()
         };
-        config.columns.event_type = "kind".to_owned();
+        config.columns.event_type = "kind".into();
         config
     };
     let event = |members: &str| format!(r#"{{"payload": 1, {members}}}"#);

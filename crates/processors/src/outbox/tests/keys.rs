@@ -25,7 +25,6 @@ fn the_record_key_comes_from_a_key_template_or_the_aggregate_id() {
     }
     let nested = r#"{"payload":{"customer":{"id":7}},"aggregate_id":"1"}"#;
     assert_eq!(key(Some("c-${payload.customer.id}"), None, nested), some("c-7"));
-    assert_eq!(key(Some("c-${payload.customer.name}"), None, nested), None);
     assert_eq!(
         key(Some("c-${payload.customer.name}"), Some("${aggregate_id}"), nested),
         some("1")

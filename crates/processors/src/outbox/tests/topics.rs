@@ -136,7 +136,7 @@ fn an_outbox_event_never_falls_back_to_the_sink_topic_for_table_changes() {
 #[test]
 fn a_renamed_topic_column_sets_the_topic_unless_it_is_empty_or_an_object() {
     let mut config = outbox();
-    config.columns.topic = Some("destination".to_owned());
+    config.columns.topic = Some("destination".into());
     for (value, topic) in [
         ("\"a\"", "a"),
         ("7", "7"),
@@ -278,7 +278,7 @@ fn an_event_not_matching_the_route_fails_unless_the_processor_has_a_fallback_top
         }
         let by_default = |config: &mut Config| config.default_topic = Some("default".to_owned());
         assert_eq!(&*published(topic(by_default, event_type)).topic, "default");
-        let written = |config: &mut Config| config.columns.topic = Some("topic".to_owned());
+        let written = |config: &mut Config| config.columns.topic = Some("topic".into());
         assert_eq!(&*published(topic(written, event_type)).topic, "own");
     }
 }
@@ -287,8 +287,8 @@ fn an_event_not_matching_the_route_fails_unless_the_processor_has_a_fallback_top
 fn a_template_placeholder_reads_the_mapped_column_unless_the_event_has_a_field_of_its_name() {
     let config = || Config {
         columns: OutboxColumns {
-            aggregate_type: "kind".to_owned(),
-            event_type: "meta.event".to_owned(),
+            aggregate_type: "kind".into(),
+            event_type: "meta.event".into(),
             payload: "body".to_owned().into(),
             ..OutboxColumns::default()
         },

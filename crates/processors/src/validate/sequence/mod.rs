@@ -90,7 +90,7 @@ impl SequenceRule {
         let looked_at = numbers.check_and_record_number(&aggregate, number, at, |fault| {
             match self.policy_for_sequence_fault(fault) {
                 BrokenRuleAction::Ignore | BrokenRuleAction::Warn => SequenceFaultAction::Passes,
-                BrokenRuleAction::DeadLetter => SequenceFaultAction::Refused,
+                BrokenRuleAction::Invalid | BrokenRuleAction::DeadLetter => SequenceFaultAction::Refused,
                 BrokenRuleAction::Halt => SequenceFaultAction::Halts,
             }
         });
@@ -113,7 +113,7 @@ impl SequenceRule {
                 self.seen.warned = Some((problem.diagnosis(), at.to_string()));
                 Ok(())
             }
-            BrokenRuleAction::DeadLetter | BrokenRuleAction::Halt => Err(problem),
+            BrokenRuleAction::Invalid | BrokenRuleAction::DeadLetter | BrokenRuleAction::Halt => Err(problem),
         }
     }
 

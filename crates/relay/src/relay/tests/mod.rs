@@ -228,6 +228,7 @@ fn with_dead_letters(errors: ErrorPolicies, oversized: OversizedDeadLetter) -> P
     let dead_letter = DeadLetterConfig {
         place: DeadLetterStorage::Topic("dead".to_owned()),
         oversized,
+        unmasked: tailpost_config::pipeline::UnmaskedDeadLetter::Halt,
         notify: None,
     };
     Pipeline {

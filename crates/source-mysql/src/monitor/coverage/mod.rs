@@ -139,14 +139,24 @@ pub(crate) async fn check_selected_tables(
             .extend(filters.describe_filter_excluding_table(&table.schema, &table.name));
         comparison.faults.extend(unreplicated_engine_message(table, variables));
     }
-    let outboxes = Vec::from_iter(
-        tables
-            .iter()
-            .filter(|table| table.selection == Some(SelectedAs::Outbox)),
-    );
-    let names = Vec::from_iter(outboxes.iter().map(|table| table.schema_and_name()));
-    let columns = outbox_columns::COLUMNS.run(client, &names).await?;
-    let indexes = query_unique_indexes(client, &names).await?;
+    let (outboxes, captured): (Vec<_>, Vec<_>) = tables
+        .iter()
+        .partition(|table| table.selection == Some(SelectedAs::Outbox));
+    let names = Vec::from_iter(outboxes.iter().chain(&captured).map(|table| table.schema_and_name()));
+    let asked = if config.outbox_fields.needs_columns_of_captured_tables() {
+        names.len()
+    } else {
+        outboxes.len()
+    };
+    let columns = outbox_columns::COLUMNS.run(client, &names[..asked]).await?;
+    let described = Vec::from_iter(outboxes.iter().chain(&captured).copied().zip(&columns));
+    comparison.add_column_problems(outbox_columns::compare_captured_tables(
+        &described,
+        &config.outbox_fields,
+        selector.name_case(),
+    ));
+    let names = &names[..outboxes.len()];
+    let indexes = query_unique_indexes(client, names).await?;
     for ((table, rows), mut indexes) in outboxes.into_iter().zip(columns).zip(indexes) {
         // A table that keeps no rows has no conflicts.
         indexes.retain(|_| table.engine.as_deref() != Some("BLACKHOLE"));

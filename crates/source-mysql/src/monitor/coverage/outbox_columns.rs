@@ -1,6 +1,7 @@
-//! Reads the columns of an outbox table, and compares them with the pipeline file.
+//! Reads the columns of the selected tables, and compares them with the pipeline file.
 
 use tailpost_config::{ColumnProblem, OutboxFields, OutboxTable, Severity, UniqueIndex, UnsuitableColumn};
+use tailpost_core::event::SelectedAs;
 use tailpost_core::report::diagnosis;
 use tailpost_core::row::NameCase;
 
@@ -17,6 +18,33 @@ pub(super) const COLUMNS: CatalogQuery = CatalogQuery {
     view: "COLUMNS",
     rest: "ORDER BY ORDINAL_POSITION",
 };
+
+/// Notes the columns of all tables, and returns the problems of those that are no outboxes.
+pub(super) fn compare_captured_tables(
+    tables: &[(&ListedTable, &CatalogRows)],
+    fields: &OutboxFields,
+    name_case: NameCase,
+) -> Vec<ColumnProblem> {
+    if !fields.needs_columns_of_captured_tables() {
+        return Vec::new();
+    }
+    let names = |rows: &CatalogRows| Vec::from_iter(rows.iter().filter_map(|row| row.first()?.clone()));
+    let tables = Vec::from_iter(tables.iter().map(|(table, rows)| (table, names(rows))));
+    let described = tables
+        .iter()
+        .filter(|(_, columns)| !columns.is_empty())
+        .filter_map(|(table, columns)| {
+            Some((
+                OutboxTable::with_columns(name_case, &table.schema, &table.name, columns),
+                table.selection?,
+            ))
+        });
+    fields.note_selected_tables(described.clone());
+    let captured = described.filter(|(_, selection)| *selection == SelectedAs::Table);
+    captured
+        .flat_map(|(table, _)| fields.captured_table_problems(table))
+        .collect()
+}
 
 /// `rows` is the table's answer to [`COLUMNS`].
 pub(super) fn find_column_problems(

@@ -3,10 +3,13 @@
 use tailpost_core::row::Table;
 
 use super::field_source::{
-    FieldSource, HeadersSource, field_source_parser, headers_source_parser, joined_fields_parser,
+    FieldNames, FieldSource, HeadersSource, field_names_parser, field_source_parser, headers_source_parser,
+    joined_fields_parser,
 };
 use super::headers::reserve_trace_headers;
-use crate::key::{ConfigValueParser, is_mapping, is_text, keys, keyword_enum, mapping, non_empty_text};
+use crate::key::{
+    ConfigKey, ConfigValueParser, constant_section, is_mapping, keys, keyword_enum, mapping, non_empty_text,
+};
 use crate::pipeline::TimeUnit;
 
 keys! {
@@ -16,14 +19,14 @@ keys! {
         /// The field with the payload.
         payload: FieldSource = field_source_parser().with_default("payload"),
         /// The field with the aggregate type.
-        aggregate_type: String = non_empty_text().with_default("aggregate_type"),
+        aggregate_type: FieldNames = define_standard_field_key("aggregate_type"),
         /// The field with the aggregate id.
-        aggregate_id: String = non_empty_text().with_default("aggregate_id"),
+        aggregate_id: FieldNames = define_standard_field_key("aggregate_id"),
         /// The field with the event type.
-        event_type: String = non_empty_text().with_default("event_type"),
+        event_type: FieldNames = define_standard_field_key("event_type"),
         /// The field with the event's own topic.
-        topic: Option<String> =
-            non_empty_text().optional().with_documented_default(format!("`{}`, or none with a `route`", OutboxColumns::TOPIC)),
+        topic: Option<FieldNames> =
+            field_names_parser().optional().with_documented_default(format!("`{}`, or none with a `route`", OutboxColumns::TOPIC)),
         /// The field with the [event id](../operate/records.md#event-id); `null` derives it from the position in the
         /// log.
         event_id: EventIdField = event_id_field_parser().with_computed_default(|_| EventIdField::Default).with_documented_default("`id`, unless it is a counter that restarts"),
@@ -31,13 +34,19 @@ keys! {
         timestamp: Option<TimestampColumn> = timestamp_column_parser().optional(),
         /// The field with the partition number; without a value, the key decides. An unknown partition makes the event
         /// `rejected`.
-        partition: Option<String> = non_empty_text().optional(),
+        partition: Option<FieldNames> = field_names_parser().optional(),
         /// The field with more [headers](../operate/records.md#headers): a JSON object, a list of pairs or an `hstore`.
         headers: Option<HeadersSource> = headers_source_parser().optional(),
         /// The field that gives the headers `traceparent` and `tracestate`: a W3C `traceparent`, or Debezium's
         /// `tracingspancontext`. Other text is ignored.
-        trace: Option<String> = non_empty_text().optional(),
+        trace: Option<FieldNames> = field_names_parser().optional(),
+        /// The field with the time before which the event is `invalid`, because tailpost [cannot
+        /// wait](../operate/scheduled-events.md); `null` for none.
+        due_at: DueField = field_names_parser().map(DueField::Named).or_null(DueField::None).with_computed_default(|_| DueField::ByName)
+            .with_documented_default("a column such as `available_at`, or none with `column_formats`"),
         retry: RetryColumns = RetryColumnKeys::section().map_to_settings(),
+        // Those of `aggregate_type`, `aggregate_id` and `event_type` that the file sets.
+        written_keys: Vec<&'static str> = constant_section(Vec::new()),
     }
 }
 
@@ -50,11 +59,8 @@ impl OutboxColumns {
 
     /// Each standard name whose field has another name, with that name. In a template, the standard name means that
     /// field, unless the event has a field with the standard name too.
-    pub fn standard_to_custom_names(&self) -> impl Iterator<Item = (&'static str, &String)> {
-        let event_id = match &self.event_id {
-            EventIdField::Named(name) | EventIdField::Joined { name, .. } => Some(name),
-            EventIdField::Default | EventIdField::None => None,
-        };
+    pub fn standard_to_custom_names(&self) -> impl Iterator<Item = (&'static str, &FieldNames)> {
+        let event_id = self.event_id.written_names();
         [
             ("aggregate_type", Some(&self.aggregate_type)),
             ("aggregate_id", Some(&self.aggregate_id)),
@@ -65,8 +71,17 @@ impl OutboxColumns {
             (Table::ID, event_id),
         ]
         .into_iter()
-        .filter_map(|(standard, name)| Some((standard, name.filter(|name| *name != standard)?)))
+        .filter_map(|(standard, name)| Some((standard, name.filter(|name| name.all().any(|name| name != standard))?)))
     }
+}
+
+/// The field with the time at which an event is due.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum DueField {
+    /// Any column whose name says so, unless a record reads it.
+    ByName,
+    Named(FieldNames),
+    None,
 }
 
 /// The field that holds an event's own id.
@@ -74,11 +89,11 @@ impl OutboxColumns {
 pub enum EventIdField {
     /// The pipeline file names no field. [`Table::ID`] is used, unless it is a counter that restarts.
     Default,
-    Named(String),
+    Named(FieldNames),
     /// The id is the text of the fields in `scope`, such as `source.db`, and then of `name`, with `:` between them.
     Joined {
         scope: Vec<String>,
-        name: String,
+        name: FieldNames,
     },
     /// No field is used, so each id is derived from the event's position.
     None,
@@ -90,6 +105,14 @@ impl EventIdField {
             Self::Default => Some(Table::ID),
             Self::Named(name) | Self::Joined { name, .. } => Some(name),
             Self::None => None,
+        }
+    }
+
+    /// `None` unless the file names the field.
+    pub fn written_names(&self) -> Option<&FieldNames> {
+        match self {
+            Self::Named(name) | Self::Joined { name, .. } => Some(name),
+            Self::Default | Self::None => None,
         }
     }
 
@@ -138,7 +161,7 @@ keys! {
     #[derive(Debug, Clone, PartialEq, Eq)]
     pub struct TimestampColumn from TimestampKeys {
         /// The field with the event's time.
-        name: String = non_empty_text().with_missing_key_hint("the name of the field with the event's time").required().named("column"),
+        name: FieldNames = field_names_parser().with_missing_key_hint("the name of the field with the event's time").required().named("column"),
         /// The unit, if the field counts from 1970.
         unit: Option<TimeUnit> = keyword_enum(TimeUnit::NAMED)
         .optional()
@@ -146,8 +169,25 @@ keys! {
     }
 }
 
+/// A table needs such a column only if the file names it.
+fn define_standard_field_key(name: &'static str) -> ConfigKey<FieldNames> {
+    field_names_parser()
+        .with_computed_default(move |_| name.into())
+        .with_documented_default(format!("`{name}`, unless the table lacks it"))
+}
+
 pub(super) fn columns_parser() -> ConfigValueParser<OutboxColumns> {
     let columns = ColumnKeys::section().with_cross_key_check(|reader, _, keys| {
+        let standard = [
+            ("aggregate_type", &keys.aggregate_type),
+            ("aggregate_id", &keys.aggregate_id),
+            ("event_type", &keys.event_type),
+        ];
+        keys.written_keys.value = Ok(standard
+            .iter()
+            .filter(|(_, key)| key.is_set())
+            .map(|(name, _)| *name)
+            .collect());
         let facts = &mut reader.facts;
         facts.topic_keys.extend(
             keys.topic
@@ -166,16 +206,17 @@ pub(super) fn columns_parser() -> ConfigValueParser<OutboxColumns> {
 }
 
 fn event_id_field_parser() -> ConfigValueParser<EventIdField> {
-    let name = non_empty_text().map(EventIdField::Named);
-    let joined = joined_fields_parser().map(|(scope, name)| EventIdField::Joined { scope, name });
+    let name = field_names_parser().map(EventIdField::Named);
+    let joined = joined_fields_parser().map(|(scope, name)| EventIdField::Joined {
+        scope,
+        name: name.into(),
+    });
     name.or_null(EventIdField::None).or(joined, is_mapping)
 }
 
 fn timestamp_column_parser() -> ConfigValueParser<TimestampColumn> {
-    let name = non_empty_text().map(|name| TimestampColumn { name, unit: None });
-    name.or(mapping(TimestampKeys::section().map_to_settings()), |value| {
-        !is_text(value)
-    })
+    let name = field_names_parser().map(|name| TimestampColumn { name, unit: None });
+    name.or(mapping(TimestampKeys::section().map_to_settings()), is_mapping)
 }
 
 impl Default for OutboxColumns {

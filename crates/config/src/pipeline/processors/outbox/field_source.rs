@@ -1,8 +1,10 @@
 //! Says from which field a part of a record comes, and in which form: a name, or `{from: NAME, as: FORM}`.
 
+use std::ops::Deref;
+
 use crate::key::{
-    ConfigKey, ConfigValueParser, Section, constant_section, is_mapping, is_text, keys, keyword_enum, list, mapping,
-    non_empty_text,
+    ConfigKey, ConfigValueParser, Section, constant_section, is_list, is_mapping, is_text, keys, keyword_enum, list,
+    mapping, non_empty_text,
 };
 use crate::pipeline::template::template_parser;
 use crate::syntax::template::Template;
@@ -22,14 +24,72 @@ impl FieldForm {
     pub const NAMED: [(&str, Self); 3] = [("text", Self::Text), ("bytes", Self::Bytes), ("base64", Self::Base64)];
 }
 
+/// The name of a field, or several names of which the first that is not NULL wins. As a text, it is the first name.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct FieldNames {
+    first: String,
+    later: Vec<String>,
+}
+
+impl FieldNames {
+    pub fn all(&self) -> impl Iterator<Item = &String> + Clone {
+        std::iter::once(&self.first).chain(&self.later)
+    }
+
+    pub fn is_list(&self) -> bool {
+        !self.later.is_empty()
+    }
+
+    /// The same names with this one first; `None` if it is not among them.
+    pub fn starting_with(&self, name: &str) -> Option<Self> {
+        Some(Self {
+            first: self.all().find(|own| *own == name)?.clone(),
+            later: self.all().filter(|own| *own != name).cloned().collect(),
+        })
+    }
+}
+
+impl Deref for FieldNames {
+    type Target = String;
+
+    fn deref(&self) -> &String {
+        &self.first
+    }
+}
+
+impl PartialEq<str> for FieldNames {
+    fn eq(&self, name: &str) -> bool {
+        !self.is_list() && self.first == name
+    }
+}
+
+impl From<String> for FieldNames {
+    fn from(first: String) -> Self {
+        let later = Vec::new();
+        Self { first, later }
+    }
+}
+
+impl From<&str> for FieldNames {
+    fn from(name: &str) -> Self {
+        name.to_owned().into()
+    }
+}
+
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FieldSource {
-    pub name: String,
+    pub name: FieldNames,
     pub form: FieldForm,
 }
 
 impl From<String> for FieldSource {
     fn from(name: String) -> Self {
+        FieldNames::from(name).into()
+    }
+}
+
+impl From<FieldNames> for FieldSource {
+    fn from(name: FieldNames) -> Self {
         let form = FieldForm::Text;
         Self { name, form }
     }
@@ -43,8 +103,8 @@ pub struct HeadersSource {
     pub values: FieldSource,
 }
 
-impl From<String> for HeadersSource {
-    fn from(name: String) -> Self {
+impl<N: Into<FieldSource>> From<N> for HeadersSource {
+    fn from(name: N) -> Self {
         let values = name.into();
         Self { names: None, values }
     }
@@ -88,7 +148,7 @@ fn source_mapping_parser(
 ) -> ConfigValueParser<(Vec<String>, FieldSource)> {
     mapping(SourceKeys::section(from, form).and_then(|_, _, keys| {
         let (mut names, form) = (keys.from.value?, keys.form.value?);
-        let name = names.pop().unwrap_or_default();
+        let name = names.pop().unwrap_or_default().into();
         Ok((names, FieldSource { name, form }))
     }))
 }
@@ -98,22 +158,43 @@ fn form_section() -> Section<FieldForm> {
     Section::from_key(form.with_description("Its [form](../operate/records.md#forms)."))
 }
 
-fn one_name_parser() -> ConfigValueParser<Vec<String>> {
-    non_empty_text().map(|name| vec![name])
-}
-
 fn names_parser() -> ConfigValueParser<Vec<String>> {
     let names = list("list of names", non_empty_text()).reject_empty_list("at least one name");
-    one_name_parser().or(names, |value| !is_text(value))
+    non_empty_text()
+        .map(|name| vec![name])
+        .or(names, |value| !is_text(value))
+}
+
+fn join_names(mut later: Vec<String>) -> FieldNames {
+    let first = later.remove(0);
+    FieldNames { first, later }
+}
+
+fn name_list_parser() -> ConfigValueParser<FieldNames> {
+    list("list of names", non_empty_text())
+        .reject_empty_list("at least one name")
+        .map(join_names)
+}
+
+pub(super) fn field_names_parser() -> ConfigValueParser<FieldNames> {
+    non_empty_text().map(FieldNames::from).or(name_list_parser(), is_list)
 }
 
 fn single_field_mapping_parser() -> ConfigValueParser<FieldSource> {
-    let from = one_name_parser().required().with_description("The field.");
-    source_mapping_parser(from, form_section()).map(|(_, field)| field)
+    let from = names_parser()
+        .required()
+        .with_description("The field, or a list of which the first that is not NULL wins.");
+    source_mapping_parser(from, form_section()).map(|(mut names, last)| {
+        names.push(last.name.first);
+        FieldSource {
+            name: join_names(names),
+            form: last.form,
+        }
+    })
 }
 
 pub(super) fn field_source_parser() -> ConfigValueParser<FieldSource> {
-    non_empty_text()
+    field_names_parser()
         .map(FieldSource::from)
         .or(single_field_mapping_parser(), is_mapping)
 }
@@ -137,7 +218,7 @@ pub(super) fn headers_source_parser() -> ConfigValueParser<HeadersSource> {
         names: names.pop(),
         values,
     });
-    non_empty_text().map(HeadersSource::from).or(long, is_mapping)
+    field_names_parser().map(HeadersSource::from).or(long, is_mapping)
 }
 
 /// The mapping for an event id. Gives the names before the last one, and the last one.
@@ -145,5 +226,5 @@ pub(super) fn joined_fields_parser() -> ConfigValueParser<(Vec<String>, String)>
     let from = names_parser()
         .required()
         .with_description("The fields that are joined with `:`. The last one is the row's own id.");
-    source_mapping_parser(from, constant_section(FieldForm::Text)).map(|(before, last)| (before, last.name))
+    source_mapping_parser(from, constant_section(FieldForm::Text)).map(|(before, last)| (before, last.name.first))
 }

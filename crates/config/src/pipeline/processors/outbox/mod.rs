@@ -8,11 +8,11 @@ mod headers;
 mod topic;
 
 pub use choices::{HeaderEncoding, JsonFieldEncoding, KeyEncoding, OnMissing, OnNull, OnUpdate, PayloadEncoding};
-pub use columns::{EventIdField, OutboxColumns, RetryColumns, TimestampColumn};
+pub use columns::{DueField, EventIdField, OutboxColumns, RetryColumns, TimestampColumn};
 pub use debezium::{
     BinaryMode, ConnectSchemaSource, DebeziumCloudEvent, DebeziumFormats, DecimalMode, IntervalMode, TimeMode,
 };
-pub use field_source::{FieldForm, FieldSource, HeadersSource, KeyRule};
+pub use field_source::{FieldForm, FieldNames, FieldSource, HeadersSource, KeyRule};
 pub use headers::{AdditionalHeader, HeaderNames, IdempotencyConfig, IdempotencyKey};
 use jiff::tz::TimeZone;
 use tailpost_core::report::diagnosis;
@@ -79,7 +79,11 @@ keys! {
             keyword_enum([("value", JsonFieldEncoding::Value), ("text", JsonFieldEncoding::Text), ("compact", JsonFieldEncoding::Compact)]).with_default("value"),
         /// With `reject`, an event is `invalid` if it lacks a field of `additional_headers`, `envelope_fields`,
         /// `idempotency_key`, `columns.timestamp`, `columns.partition` or `columns.headers`. A null is not missing.
-        on_missing: OnMissing = keyword_enum([("skip", OnMissing::Skip), ("reject", OnMissing::Reject)]).with_default("skip"),
+        /// A written `skip` also permits some [wrong records](../operate/records.md#wrong-records).
+        on_missing: OnMissing = keyword_enum([("skip", OnMissing::Skip), ("reject", OnMissing::Reject)]).with_default("skip")
+            .with_documented_default("`skip`, unless the record would be wrong"),
+        // Whether the file sets `on_missing: skip`.
+        permits_missing_fields: bool = crate::key::constant_section(false),
         /// With `keep`, a null field gives a header with a null value instead of no header.
         on_null: OnNull = keyword_enum([("skip", OnNull::Skip), ("keep", OnNull::Keep)]).with_default("skip"),
         /// With `true`, the value is the payload's bytes instead of the sink's envelope.
@@ -113,11 +117,15 @@ keys! {
         debezium_cloudevent: Option<DebeziumCloudEvent> = debezium::cloudevent_parser().optional(),
         /// Makes the value a JSON object with `payload` and these members. Needs `raw_payload`.
         envelope_fields: Vec<(String, String)> = envelope_fields_parser().or_empty(),
-        /// Asks for null values, so that they give no warning. An empty or blank text, but never a binary payload,
-        /// becomes one too. Needs `raw_payload`.
+        /// Sends a null payload as a null value. Otherwise its event is `invalid`.
+        tombstone_on_null: bool = boolean().with_default(false).with_documented_default("`false`, unless `column_formats` or `layout: wolverine` is set"),
+        /// Like `tombstone_on_null`, but also for an empty or blank text that is not binary. Needs `raw_payload`.
         tombstone_on_empty: bool = boolean().with_default(false),
         /// Makes an event `invalid` if it lacks its topic, aggregate type, aggregate id or event type.
         strict: bool = boolean().with_default(false),
+        /// Sends a message that was written outside its transaction, which may have rolled back. Otherwise it is
+        /// `invalid`.
+        allow_non_transactional: bool = boolean().with_default(false).with_documented_default("`false`, unless `column_formats` is set"),
         /// The action for an [UPDATE](../operate/records.md#limits) of an outbox row, which is never an event.
         on_update: OnUpdate =
             keyword_enum([("skip", OnUpdate::Skip), ("warn", OnUpdate::Warn), ("halt", OnUpdate::Halt)])
@@ -140,12 +148,30 @@ impl OutboxConfig {
 
     /// Returns the event field that holds the topic, which is the second choice after `topic`. With a route, the field
     /// is used only if the pipeline file names it, so that a value the route rejects does not become a topic.
-    pub fn topic_column(&self) -> Option<&str> {
+    pub fn topic_column(&self) -> Option<FieldNames> {
         match (&self.topic, &self.columns.topic) {
-            (_, Some(name)) => Some(name),
+            (_, Some(name)) => Some(name.clone()),
             (Some(TopicRule::Route(_)), None) => None,
-            (Some(TopicRule::Template(_)) | None, None) => Some(OutboxColumns::TOPIC),
+            (Some(TopicRule::Template(_)) | None, None) => Some(OutboxColumns::TOPIC.into()),
         }
+    }
+
+    /// The settings that list several names for a record's key, value or header.
+    pub fn name_lists(&self) -> impl Iterator<Item = &FieldNames> {
+        let columns = &self.columns;
+        let others = [
+            self.key.as_ref().and_then(KeyRule::field).map(|field| &field.name),
+            columns.headers.as_ref().map(|headers| &headers.values.name),
+        ];
+        let headers = self
+            .additional_headers
+            .iter()
+            .filter_map(|(_, header)| Some(&header.field()?.name));
+        let standard = columns.standard_to_custom_names().map(|(_, names)| names);
+        standard
+            .chain(others.into_iter().flatten())
+            .chain(headers)
+            .filter(|names| names.is_list())
     }
 }
 
@@ -164,6 +190,7 @@ pub(crate) fn outbox_section() -> Section<OutboxConfig> {
     OutboxKeys::section()
         .with_cross_key_check(warn_of_deltaforge_header)
         .with_cross_key_check(check_layout_and_set_defaults)
+        .with_cross_key_check(set_default_permissions)
         .with_cross_key_check(reject_keys_without_effect)
         .with_cross_key_check(reject_keys_needing_connect_json)
         .with_cross_key_check(remember_keys_for_later_checks)
@@ -248,6 +275,26 @@ fn check_layout_and_set_defaults(reader: &mut ConfigReader<'_>, _: &ConfigField<
     if !keys.raw_payload.is_set() {
         keys.raw_payload.value = Ok(true);
     }
+}
+
+/// A file with Debezium's formats sends what Debezium sends, and Wolverine writes tombstones on purpose.
+fn set_default_permissions(_: &mut ConfigReader<'_>, _: &ConfigField<'_>, keys: &mut OutboxKeys) {
+    let follows_debezium = matches!(keys.column_formats.value, Ok(Some(_)));
+    if !keys.tombstone_on_null.is_set() {
+        keys.tombstone_on_null.value =
+            Ok(follows_debezium || matches!(keys.layout.value, Ok(Some(TableLayout::Wolverine))));
+    }
+    if !keys.allow_non_transactional.is_set() {
+        keys.allow_non_transactional.value = Ok(follows_debezium);
+    }
+    if let Ok(columns) = &mut keys.columns.value
+        && follows_debezium
+        && columns.due_at == DueField::ByName
+    {
+        columns.due_at = DueField::None;
+    }
+    keys.permits_missing_fields.value =
+        Ok(keys.on_missing.is_set() && matches!(keys.on_missing.value, Ok(OnMissing::Skip)));
 }
 
 /// Rejects keys that have no effect with the values of the other keys.

@@ -248,7 +248,7 @@ fn pipeline() -> &'static Pipeline {
     const TEXT: &str = "\
         {apiVersion: tailpost/v1, kind: Pipeline, metadata: {name: p}, spec: {\
         source: {type: postgres, config: {id: s, dsn: 'postgres://u@h/d', slot: s, publication: p, outbox: {prefixes: [o]}}}, \
-        processors: [{type: outbox, default_topic: t, raw_payload: true}], \
+        processors: [{type: outbox, default_topic: t, raw_payload: true, allow_non_transactional: true}], \
         sinks: [{type: kafka, config: {id: k, brokers: 'h:1'}}], \
         dead_letter: {type: kafka, config: {topic: dead}}}}";
     PIPELINE.get_or_init(|| {

@@ -1,0 +1,255 @@
+//! Decides whether a table must have the column of a mask's rule or a filter's test.
+//!
+//! A rule may be meant for another table. So the decision needs the columns of all selected tables, which the source notes here.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use tailpost_core::event::SelectedAs;
+use tailpost_core::report::{Diagnosis, diagnosis};
+
+use super::{OutboxFields, OutboxTable, ProcessorFields};
+use crate::is_nearly_equal;
+use crate::pipeline::{ProcessorConfig, SourceConfig, column_names_match_loosely};
+use crate::syntax::pattern::OutboxPattern;
+
+/// The columns that a pipeline's masks and filters expect.
+#[derive(Debug, Clone, Default)]
+pub(super) struct RuleColumns {
+    processors: Vec<RuleProcessor>,
+    /// Settings that list several names. One of them is enough.
+    lists: Vec<Vec<String>>,
+    selects_one_table: bool,
+    selects_messages: bool,
+    pub(super) seen: Arc<Mutex<SeenTables>>,
+}
+
+#[derive(Debug, Clone)]
+struct RuleProcessor {
+    id: String,
+    is_mask: bool,
+    tables: Vec<OutboxPattern>,
+    sees_outboxes: bool,
+    columns: Vec<String>,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct SeenTables {
+    /// By schema and name.
+    tables: BTreeMap<(String, String), SeenTable>,
+    /// Whether a source has noted all selected tables.
+    is_complete: bool,
+}
+
+#[derive(Debug, Default)]
+struct SeenTable {
+    /// Each expected column that the table has had, with all columns that it had at the same time.
+    companions: BTreeMap<String, BTreeSet<String>>,
+    unlogged: BTreeSet<String>,
+}
+
+impl RuleProcessor {
+    fn new(processor: &ProcessorConfig) -> Option<Self> {
+        let (id, tables, sees_outboxes, columns) = match processor {
+            ProcessorConfig::Mask(mask) => {
+                let expected = mask.rules.iter().filter(|rule| !rule.is_optional);
+                (
+                    &mask.id,
+                    &mask.tables,
+                    true,
+                    BTreeSet::from_iter(expected.filter_map(|rule| rule.first_name())),
+                )
+            }
+            ProcessorConfig::Filter(filter) => (
+                &filter.id,
+                &filter.tables,
+                filter.outboxes,
+                filter.expected_fields().filter_map(<[String]>::first).collect(),
+            ),
+            ProcessorConfig::Outbox(_) | ProcessorConfig::Validate(_) => return None,
+        };
+        Some(Self {
+            id: id.clone(),
+            is_mask: processor.as_mask().is_some(),
+            tables: tables.clone(),
+            sees_outboxes,
+            columns: columns.into_iter().cloned().collect(),
+        })
+    }
+
+    fn finds(&self, name: &str, columns: impl IntoIterator<Item = impl AsRef<str>>) -> bool {
+        let mut columns = columns.into_iter();
+        columns
+            .any(|column| column.as_ref() == name || self.is_mask && column_names_match_loosely(column.as_ref(), name))
+    }
+
+    fn describe_missing(&self, name: &str, meant: Option<&String>) -> Diagnosis {
+        let (kind, key, owner) = if self.is_mask {
+            ("mask", "rules", "the rule")
+        } else {
+            ("filter", "where", "the filter")
+        };
+        let column = meant.map_or_else(|| "the right column".to_owned(), |meant| format!("`{meant}`"));
+        diagnosis!("has no column `{name}`, which the {kind} `{}` expects", self.id)
+            .with_remedy(format!("name {column} in its `{key}`"))
+            .with_remedy(format!(
+                "if the table may lack that column, set `optional: true` in {owner}"
+            ))
+    }
+}
+
+impl RuleColumns {
+    pub(super) fn new(source: &SourceConfig, processors: &[ProcessorConfig]) -> Self {
+        let outboxes = processors.iter().filter_map(ProcessorConfig::as_outbox);
+        let lists = outboxes.flat_map(|outbox| outbox.name_lists());
+        let scope = source.selection_patterns();
+        let patterns = Vec::from_iter(scope.outboxes.iter().chain(&scope.tables));
+        let is_one_name =
+            |text: &str| text.contains('.') && OutboxPattern::parse(text).is_ok_and(|pattern| pattern.is_literal());
+        Self {
+            processors: processors.iter().filter_map(RuleProcessor::new).collect(),
+            lists: lists.map(|names| names.all().cloned().collect()).collect(),
+            selects_one_table: matches!(patterns[..], [only] if is_one_name(only)),
+            selects_messages: !scope.prefixes.is_empty(),
+            seen: Arc::default(),
+        }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, SeenTables> {
+        self.seen.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// `None` if the table has the column, or need not have it.
+    fn judge(
+        &self,
+        rules: &RuleProcessor,
+        name: &String,
+        table: OutboxTable<'_>,
+        outbox: Option<&ProcessorFields>,
+    ) -> Option<Diagnosis> {
+        let logged = || table.columns.iter().filter(|column| !table.unlogged.contains(column));
+        let mut names = self
+            .lists
+            .iter()
+            .filter(|list| list.contains(name))
+            .flatten()
+            .chain([name]);
+        if names.any(|name| rules.finds(name, logged())) {
+            return None;
+        }
+        let seen = self.lock();
+        let own = seen.tables.get(&(table.schema.to_owned(), table.name.to_owned()));
+        let companions = own.and_then(|own| own.companions.get(name));
+        // A column that was only added or dropped, or that the log lacks, leaves no value under another name.
+        let has_other_column = companions.map(|companions| logged().any(|column| !companions.contains(column)));
+        if rules.is_mask && (has_other_column == Some(false) || own.is_some_and(|own| rules.finds(name, &own.unlogged)))
+        {
+            return None;
+        }
+        let setting = format!("columns.{name}");
+        let renamed = outbox.into_iter().flat_map(|outbox| &outbox.fields).find(|field| {
+            field.setting == setting
+                && table.is_field_in_replication_log(field)
+                && !rules.columns.iter().any(|column| field.reads_column(column))
+        });
+        let is_elsewhere = seen.tables.values().any(|other| other.companions.contains_key(name));
+        let similar = logged().find(|column| !is_elsewhere && is_nearly_equal(column, name));
+        let meant = renamed.map(|field| &field.name).or(similar);
+        let is_named = rules
+            .tables
+            .iter()
+            .any(|pattern| pattern.is_literal() && table.matches(pattern));
+        let has_no_other_use = !self.selects_messages && (self.selects_one_table || seen.is_complete && !is_elsewhere);
+        (meant.is_some() || is_named || has_no_other_use || has_other_column == Some(true))
+            .then(|| rules.describe_missing(name, meant))
+    }
+
+    /// A wildcard of the source hides a typo in `tables` until the tables are known.
+    fn find_misspelt_table(&self, rules: &RuleProcessor, table: OutboxTable<'_>) -> Option<Diagnosis> {
+        let seen = self.lock();
+        let pattern = rules.tables.iter().find(|pattern| {
+            let name = pattern.as_str().rsplit('.').next().unwrap_or_default();
+            let exists = || {
+                seen.tables
+                    .keys()
+                    .any(|(schema, name)| pattern.matches_table_with_case(table.name_case, schema, name))
+            };
+            seen.is_complete && name != table.name && is_nearly_equal(name, table.name) && !exists()
+        })?;
+        let text = diagnosis!(
+            "has nearly the name `{}`, which processor `{}` has in `tables` and no table has",
+            pattern.as_str(),
+            rules.id
+        );
+        Some(text.with_remedy("correct or remove that name"))
+    }
+}
+
+impl OutboxFields {
+    /// Whether a mask, a filter or a sink's key expects any column of a table that is no outbox.
+    pub fn needs_columns_of_captured_tables(&self) -> bool {
+        !self.rules.processors.is_empty() || !self.keys_of_changes.is_empty()
+    }
+
+    /// Takes note of all tables that the source selects, before their problems are asked for.
+    pub fn note_selected_tables<'t>(&self, tables: impl Iterator<Item = (OutboxTable<'t>, SelectedAs)>) {
+        tables.for_each(|(table, selection)| self.note_columns(table, selection));
+        self.rules.lock().is_complete = true;
+    }
+
+    pub(super) fn note_columns(&self, table: OutboxTable<'_>, selection: SelectedAs) {
+        if self.rules.processors.is_empty() {
+            return;
+        }
+        let outbox = self.processor_for_table(table.name_case, table.schema, table.name);
+        let unpacked = outbox.filter(|outbox| selection == SelectedAs::Outbox && outbox.layout.is_some());
+        let logged = unpacked.map_or_else(
+            || {
+                table
+                    .columns
+                    .iter()
+                    .filter(|column| !table.unlogged.contains(column))
+                    .cloned()
+                    .collect()
+            },
+            ProcessorFields::unpacked_fields,
+        );
+        let mut seen = self.rules.lock();
+        let own = seen
+            .tables
+            .entry((table.schema.to_owned(), table.name.to_owned()))
+            .or_default();
+        own.unlogged.extend(table.unlogged.iter().cloned());
+        for rules in &self.rules.processors {
+            for name in rules.columns.iter().filter(|name| rules.finds(name, &logged)) {
+                own.companions
+                    .entry(name.clone())
+                    .or_default()
+                    .extend(logged.iter().cloned());
+            }
+        }
+    }
+
+    /// The texts follow the table's name. `outbox` is `None` for a captured table.
+    pub(super) fn rule_faults(&self, table: OutboxTable<'_>, outbox: Option<&ProcessorFields>) -> Vec<Diagnosis> {
+        let mut faults = Vec::new();
+        for rules in self
+            .rules
+            .processors
+            .iter()
+            .filter(|rules| rules.sees_outboxes || outbox.is_none())
+        {
+            if table.is_matched_by(&rules.tables) {
+                faults.extend(
+                    rules
+                        .columns
+                        .iter()
+                        .filter_map(|name| self.rules.judge(rules, name, table, outbox)),
+                );
+            } else {
+                faults.extend(self.rules.find_misspelt_table(rules, table));
+            }
+        }
+        faults
+    }
+}
