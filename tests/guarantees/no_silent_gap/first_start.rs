@@ -255,6 +255,9 @@ fn a_start_that_waits_for_its_first_slot_alerts_and_then_sends_the_rows_of_that_
     assert!(relay.wait_alert("not_captured").contains("does not exist yet"));
     open.commit();
     relay.wait_published(1);
+    // The sender is free between the backfill and the stream. Only the stream can bring this row.
+    open.run("INSERT INTO outbox (aggregate_id, payload) VALUES ('k', '2')");
+    relay.wait_published(2);
     relay.wait_ready();
     assert_eq!(relay.metric("tailpost_not_captured", &[]), 0.0);
 
@@ -269,7 +272,7 @@ fn a_start_that_waits_for_its_first_slot_alerts_and_then_sends_the_rows_of_that_
             .stdout
             .contains("not_captured")
     });
-    assert_values(&bed, 1..=1);
+    assert_values(&bed, 1..=2);
 }
 
 over_each!(latest_is_refused_once_it_may_skip_an_event_and_its_fixed_position_survives_a_lost_state:
