@@ -301,7 +301,10 @@ fn rows_and_columns_that_a_publication_leaves_out_are_reported() {
     }
     app.batch_execute("INSERT INTO o VALUES (1, 1, 'x', 'a'), (2, 2, 'y', 'b')")
         .unwrap();
-    relay.wait_settled(1);
+    relay.wait_halted(&["`aggregate_id`, but the log does not", "`key: null`"]);
+    let file = std::fs::read_to_string(relay.pipeline_file()).unwrap();
+    relay.rewrite(&file.edit("raw_payload", "key: null, raw_payload"));
+    relay.run_once();
     assert_eq!(values(&bed, 1), ["a"]);
 }
 

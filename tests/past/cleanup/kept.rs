@@ -153,7 +153,7 @@ fn a_refused_or_filtered_row_is_not_deleted_if_the_publication_omits_a_needed_co
         (", payload", "{type: validate, require_fields: [created_at]}, "),
         (
             ", payload",
-            "{type: filter, outboxes: true, where: {created_at: {exists: true}}}, ",
+            "{type: filter, outboxes: true, where: {created_at: {ne: x}}}, ",
         ),
     ] {
         let bed = bed(Db::Postgres);
@@ -164,7 +164,7 @@ fn a_refused_or_filtered_row_is_not_deleted_if_the_publication_omits_a_needed_co
         let mut relay = bed.relay(&pipeline.edit("processors: [", &format!("processors: [{processor}")));
         relay.start_ready();
         kept_rows::insert(&mut bed.app(), 0..2);
-        kept_rows::wait_kept(&relay, 2);
+        relay.wait_halted(&["column `"]);
         assert_eq!(kept_rows::count(&mut bed.app(), "events"), 2);
     }
 }

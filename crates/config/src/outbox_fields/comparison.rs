@@ -90,11 +90,14 @@ impl OutboxFields {
     /// The reason why no event with these columns may be sent; `None` if they suit the pipeline file.
     pub fn find_table_fault(&self, table: &Table, selection: SelectedAs) -> Option<Diagnosis> {
         let columns = Vec::from_iter(table.columns.iter().map(|column| column.name.clone()));
+        let mut unlogged = self.unlogged_columns(&table.schema, &table.name);
+        unlogged.retain(|name| !columns.contains(name));
         let object_ids = table
             .columns
             .iter()
             .filter(|column| column.declared == DeclaredType::Scalar(SqlScalar::ObjectId));
         let described = OutboxTable {
+            unlogged: &unlogged,
             unsuitable: &Vec::from_iter(
                 object_ids.map(|column| UnsuitableColumn::large_object(&table.schema, &table.name, &column.name)),
             ),

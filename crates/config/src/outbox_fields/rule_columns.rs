@@ -37,6 +37,8 @@ struct RuleProcessor {
 pub(super) struct SeenTables {
     /// By schema and name.
     tables: BTreeMap<(String, String), SeenTable>,
+    /// The columns that the log lacked when the source last looked, by schema and name.
+    unlogged: BTreeMap<(String, String), Vec<String>>,
     /// Whether a source has noted all selected tables.
     is_complete: bool,
 }
@@ -193,8 +195,27 @@ impl OutboxFields {
 
     /// Takes note of all tables that the source selects, before their problems are asked for.
     pub fn note_selected_tables<'t>(&self, tables: impl Iterator<Item = (OutboxTable<'t>, SelectedAs)>) {
-        tables.for_each(|(table, selection)| self.note_columns(table, selection));
-        self.rules.lock().is_complete = true;
+        let mut unlogged = BTreeMap::new();
+        for (table, selection) in tables {
+            self.note_columns(table, selection);
+            if !table.unlogged.is_empty() {
+                unlogged.insert(
+                    (table.schema.to_owned(), table.name.to_owned()),
+                    table.unlogged.to_vec(),
+                );
+            }
+        }
+        let mut seen = self.rules.lock();
+        (seen.unlogged, seen.is_complete) = (unlogged, true);
+    }
+
+    /// The columns of a table that its events in the log do not show.
+    pub(super) fn unlogged_columns(&self, schema: &str, name: &str) -> Vec<String> {
+        let seen = self.rules.lock();
+        seen.unlogged
+            .get(&(schema.to_owned(), name.to_owned()))
+            .cloned()
+            .unwrap_or_default()
     }
 
     pub(super) fn note_columns(&self, table: OutboxTable<'_>, selection: SelectedAs) {
