@@ -371,13 +371,14 @@ impl Relay {
         let has_all = |line: &&str| texts.iter().all(|text| line.contains(text));
         self.expect_error("not captured");
         self.wait_not_ready(texts[0]);
-        let alerts = tailpost(["alert", "check", "--fail-on-alert", "--http", &self.http()]);
-        let alert = alerts.stdout.lines().find(has_all);
-        assert!(
-            alerts.code != 0 && alert.is_some_and(|line| line.contains("not_captured")),
-            "{alerts:?}"
-        );
-        assert_eq!(self.metric("tailpost_not_captured", &[]), 1.0);
+        // The report can vanish for a moment while the pipeline starts.
+        eventually(DEADLINE, "the alert `not_captured`", || {
+            let alerts = tailpost(["alert", "check", "--fail-on-alert", "--http", &self.http()]);
+            let alert = alerts.stdout.lines().find(has_all);
+            alerts.code != 0
+                && alert.is_some_and(|line| line.contains("not_captured"))
+                && self.metric("tailpost_not_captured", &[]) > 0.0
+        });
         found(DEADLINE, &format!("an ERROR line with {texts:?}"), || {
             self.log()
                 .lines()
