@@ -1,4 +1,4 @@
-//! What a dead letter shows of masked values and of the sink's URL, and what its replay sends.
+//! Tests that a dead letter hides masked values and the secrets in a URL, and that its replay sends the right record.
 
 use std::time::UNIX_EPOCH;
 
