@@ -180,7 +180,7 @@ demo: ## run the demo on a private PostgreSQL; DB=mysql, mariadb or mongodb sele
 	$(if $(TAILPOST),,$(BUILD_TAILPOST);) \
 	$(TAILPOST_PATH) demo --db $(DB)
 
-# Instruction counts, unlike times, can be compared from day to day. KEEP=keep saves the new counts as the baseline.
+# Instruction counts, unlike times, can be compared from day to day. Run with KEEP=keep before a change, to save the baseline.
 KEEP ?=
 
 bench-micro: ## time single steps, and compare instruction counts with the baseline; KEEP=keep updates the baseline

@@ -1,13 +1,12 @@
 #!/usr/bin/env bash
-# Counts the instructions of the fixed replay (replay.rs) and compares them with instructions.txt. The machine's load changes
-# the count only by a few hundredths of a percent. Another compiler gives another count.
+# Counts the instructions of the fixed replay (replay.rs) and compares them with a baseline. The machine's load changes
+# the count only by a few hundredths of a percent. Another compiler gives another count, so each checkout keeps its own baseline.
 #
 #   benches/micro/instructions.sh          shows the change
-#   benches/micro/instructions.sh keep     writes the new counts to instructions.txt
+#   benches/micro/instructions.sh keep     makes the new counts the baseline
 set -euo pipefail
-folder=$(dirname "$(readlink -f "$0")")
-cd "$folder/../.."
-kept=$folder/instructions.txt
+cd "$(dirname "$(readlink -f "$0")")/../.."
+kept=target/bench/instructions.txt
 events=10000
 
 replay=$(cargo bench --profile published --bench replay --no-run --message-format=json ${LOCKED:-} 2>/dev/null |
@@ -32,6 +31,7 @@ for scenario in postgres_messages postgres_rows mysql_rows; do
     printf "%-20s %16s %16d %9s\n", name, before, now, change }'
 done
 if [ "${1:-}" = keep ]; then
+  mkdir -p "$(dirname "$kept")"
   { echo "# Instructions an event of the fixed replay in replay.rs, counted by instructions.sh with $(rustc --version | cut -d' ' -f1,2)."
     printf '%s' "$counts"; } >"$kept"
 fi
