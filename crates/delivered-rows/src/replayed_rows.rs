@@ -303,7 +303,7 @@ impl ReplayedRowsFile {
                              CREATE TABLE IF NOT EXISTS to_mark (number INTEGER PRIMARY KEY AUTOINCREMENT, \
                              digest TEXT, sink TEXT, is_new INT, seen_at INT DEFAULT 0, UNIQUE (digest, sink)); \
                              CREATE TABLE IF NOT EXISTS dropped_marks (count INT); \
-                             CREATE TABLE IF NOT EXISTS waiting (status TEXT PRIMARY KEY)";
+                             CREATE TABLE IF NOT EXISTS usual_status (outbox TEXT PRIMARY KEY, status TEXT, lead INT)";
         let transact = || {
             let file = Connection::open(&self.path)?;
             file.execute_batch(BEGIN)?;

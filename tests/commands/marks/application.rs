@@ -38,6 +38,20 @@ fn a_mark_replaces_only_the_status_with_which_the_row_was_written(db: Db) {
 }
 
 #[test]
+fn a_replay_keeps_a_status_with_which_few_rows_were_written() {
+    let bed = bed(Db::Postgres);
+    let (mut relay, mut app) = (kept_rows::relay(&bed, "", MARKS), bed.app());
+    relay.run_once();
+    kept_rows::insert(&mut app, 0..5);
+    app.run("INSERT INTO events (id, aggregate_id, payload, status) VALUES ('rare', 'k', '1', 'SKIPPED')");
+    relay.run_once();
+    app.run("UPDATE events SET status = 'SKIPPED' WHERE id = 'e1'; UPDATE events SET status = 'NEW' WHERE id = 'e2'");
+    assert_succeeds(&relay, &["replay"], &["--kept"]);
+    assert_succeeds(&relay, &["replay"], &["--since", "1h", "--from", "rows"]);
+    assert_eq!((count_with(&bed, "SENT"), count_with(&bed, "SKIPPED")), (5, 1));
+}
+
+#[test]
 fn a_replay_does_not_guess_which_status_waits_before_the_first_new_row() {
     let bed = bed(Db::Postgres);
     let mut relay = kept_rows::relay(&bed, "", "");

@@ -9,6 +9,7 @@ mod preflight;
 mod recent;
 mod replayed;
 mod table;
+mod usual_status;
 
 use std::collections::HashMap;
 use std::path::Path;

@@ -4,7 +4,7 @@ use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use tailpost_core::receipt::{RowFingerprint, RowOutcome, RowStatus};
+use tailpost_core::receipt::{RowFingerprint, RowOutcome};
 use tailpost_core::report::{ACCOUNT, Diagnosis, Failure, diagnosis};
 use tailpost_source::SourceError;
 use tailpost_source::channel::receipts::FingerprintColumns;
@@ -14,6 +14,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::recent::RecentMarks;
 use super::table::{BATCH_ROWS, TableToMark};
+use super::usual_status::UsualStatuses;
 use super::{MarkingConnection, RowMarker};
 use crate::paced_write::WrittenRows;
 use crate::round::VISIBILITY_DELAY;
@@ -30,7 +31,6 @@ const LOCK_TIMEOUT: Duration = Duration::from_secs(60);
 const MISSING_TABLE_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
 /// At its end, the pipeline leaves the marks to its next start after this many rounds without progress.
 const MAX_IDLE_ROUNDS: u32 = 3;
-const MAX_STATUSES: usize = 100;
 
 /// A note whose rows could not all be marked.
 struct PostponedNote {
@@ -55,8 +55,7 @@ pub(super) struct PendingMarksWriter<'a> {
     marking: Option<(MarkingConnection, Instant)>,
     postponed: HashMap<NoteId, PostponedNote>,
     recent: RecentMarks,
-    /// The statuses with which the pipeline has read new rows.
-    statuses: Vec<RowStatus>,
+    statuses: UsualStatuses,
     /// The BLACKHOLE tables that have had events on this connection.
     without_rows: HashSet<String>,
     /// The result of the last check of all tables, and when a failed check is repeated; `None` before the first.
@@ -70,14 +69,14 @@ impl<'a> PendingMarksWriter<'a> {
             marking: None,
             postponed: HashMap::new(),
             recent: RecentMarks::new(marker.context.marks.max_pending_bytes / 16),
-            statuses: Vec::new(),
+            statuses: UsualStatuses::default(),
             without_rows: HashSet::new(),
             verified: None,
         }
     }
 
     pub(super) async fn run(mut self, finish: &CancellationToken) {
-        self.statuses = self.marker.context.read_waiting_statuses().await.unwrap_or_default();
+        self.statuses = UsualStatuses::read(&self.marker.context).await.unwrap_or_default();
         while !finish.is_cancelled() {
             let begun = Instant::now();
             let next = match self.run_and_report_round(false).await {
@@ -186,7 +185,6 @@ impl<'a> PendingMarksWriter<'a> {
         let Some(mut review) = self.recent.begin_review() else {
             return Ok(());
         };
-        let usual = self.statuses.clone();
         while let Some(note) = self.recent.next_to_review(&mut review) {
             let (marking, mut lost) = (self.connect().await.map_err(|error| error.diagnosis())?, 0);
             let is_listed = |section: &&NoteSection| marking.find_outbox(&section.table.name).is_some();
@@ -194,6 +192,7 @@ impl<'a> PendingMarksWriter<'a> {
                 let Some((table, Some(columns))) = self.find_table(section).await? else {
                     continue;
                 };
+                let usual = self.statuses.of_table(&table.stored.table.name);
                 for marks in Vec::from_iter(section.marks()).chunks(BATCH_ROWS) {
                     let connection = &mut self.connect().await.map_err(|error| error.diagnosis())?.connection;
                     let found = table
@@ -254,7 +253,6 @@ impl<'a> PendingMarksWriter<'a> {
         let note = self.marker.notes.read(id).await.map_err(|error| error.text)?;
         let (mut progress, mut fault) = (NoteProgress::default(), None);
         for section in &note.sections {
-            self.save_status(&section.table.waiting).await;
             fault = self.mark_rows_of_section(section, &mut progress).await.or(fault);
         }
         let NoteProgress { rest, done, written } = progress;
@@ -282,16 +280,6 @@ impl<'a> PendingMarksWriter<'a> {
         Ok(done)
     }
 
-    async fn save_status(&mut self, status: &RowStatus) {
-        if !status.is_empty()
-            && self.statuses.len() < MAX_STATUSES
-            && !self.statuses.contains(status)
-            && self.marker.context.save_waiting_status(status).await.is_ok()
-        {
-            self.statuses.push(status.clone());
-        }
-    }
-
     /// Returns the fault that keeps some marks pending, if there is one.
     async fn mark_rows_of_section(&mut self, section: &NoteSection, progress: &mut NoteProgress) -> Option<Diagnosis> {
         let mut table = match self.find_table(section).await {
@@ -310,6 +298,11 @@ impl<'a> PendingMarksWriter<'a> {
             if let Ok((found, columns)) = &table {
                 match self.mark_batch(found, columns, section, marks).await {
                     Ok((rows, written)) => {
+                        let (name, status) = (&found.stored.table.name, &section.table.waiting);
+                        let done = marks.len() - rows.len();
+                        self.statuses
+                            .count_new_rows(&self.marker.context, name, status, done)
+                            .await;
                         (unmarked, progress.written) = (rows, progress.written + written.count);
                         refusal = written.refusal.map(|error| found.explain(&error)).or(refusal);
                     }
@@ -376,7 +369,7 @@ impl<'a> PendingMarksWriter<'a> {
         section: &NoteSection,
         marks: &[(RowFingerprint, RowOutcome)],
     ) -> Result<(HashSet<usize>, WrittenRows), SourceError> {
-        let usual = self.statuses.clone();
+        let usual = self.statuses.of_table(&table.stored.table.name);
         let connection = &mut self.connect().await?.connection;
         let (mut waiting, mut unmarked) = table
             .find_waiting_rows(connection, columns, (section, &usual), marks)

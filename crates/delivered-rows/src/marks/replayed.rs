@@ -15,6 +15,7 @@ use tailpost_table_access::{TableConnection, join_with_and};
 use tokio::time::sleep;
 
 use super::table::{BATCH_ROWS, RowToMark, TableToMark};
+use super::usual_status::UsualStatuses;
 use super::{MarkingConnection, MarksContext};
 use crate::ReplayedRowsError;
 use crate::kept::run_blocking;
@@ -78,30 +79,6 @@ async fn mark_with_retries(
 }
 
 impl MarksContext {
-    /// A replay or a refill reads its rows too late to see the status with which they wait.
-    pub(super) async fn save_waiting_status(&self, status: &RowStatus) -> Result<(), ReplayedRowsError> {
-        let text = serde_json::to_string(status).expect("texts can be written as JSON");
-        self.in_file(|file| {
-            file.execute("INSERT OR IGNORE INTO waiting VALUES (?1)", [text])
-                .map(drop)
-        })
-        .await
-    }
-
-    pub(super) async fn read_waiting_statuses(&self) -> Result<Vec<RowStatus>, ReplayedRowsError> {
-        if !self.replayed.path.exists() {
-            return Ok(Vec::new());
-        }
-        self.in_file(|file| {
-            let mut select = file.prepare("SELECT status FROM waiting")?;
-            let texts = select.query_map([], |row| row.get::<_, String>(0))?;
-            texts
-                .map(|text| Ok(serde_json::from_str(&text?).unwrap_or_default()))
-                .collect()
-        })
-        .await
-    }
-
     /// Returns the number of rows that some sinks have, and that wait for the others.
     pub fn mark_replayed_rows(&self) -> BoxFuture<'_, Result<u64, ReplayMarksError>> {
         Box::pin(async move {
@@ -126,9 +103,10 @@ impl MarksContext {
 
     /// `last` is the number of the file's last entry before the scan.
     async fn mark_listed_rows(&self, marking: &mut MarkingConnection, last: i64) -> Result<u64, ReplayMarksError> {
-        let (mut waiting, mut failure, statuses) = (0, None, self.read_waiting_statuses().await?);
+        let (mut waiting, mut failure, usual) = (0, None, UsualStatuses::read(self).await?);
         for at in 0..marking.outboxes.len() {
             let table = marking.prepare_table(self, at).await?;
+            let statuses = usual.of_table(&table.stored.table.name);
             let (connection, unpublished) = (&mut marking.connection, table.unpublished_sql());
             let explain = |error| ReplayMarksError::Refused(table.explain(&error));
             let is_in_doubt = table
@@ -201,7 +179,7 @@ impl MarksContext {
 
     /// The rows that wait, unless the backfill's condition leaves them out.
     pub(crate) async fn scan_unmarked_rows(&self) -> Result<UnnotedRows, ReplayMarksError> {
-        let statuses = self.read_waiting_statuses().await?;
+        let usual = UsualStatuses::read(self).await?;
         let mut marking = self.connect().await?;
         let mut tables = Vec::new();
         for at in 0..marking.outboxes.len() {
@@ -211,6 +189,7 @@ impl MarksContext {
             .map_err(SourceError::from)?;
         let backfill = self.backfill.as_ref().filter(|backfill| backfill.tables.is_empty());
         for (at, table) in tables.iter().enumerate() {
+            let statuses = usual.of_table(&table.stored.table.name);
             if table.is_waiting_in_doubt(&mut marking.connection, &statuses).await? {
                 return Err(ReplayMarksError::UnknownStatus(table.stored.table.name.to_string()));
             }
@@ -263,7 +242,7 @@ impl MarksContext {
     }
 
     /// A command may have locked the file, so it is used on another thread.
-    async fn in_file<T: Send + 'static>(
+    pub(super) async fn in_file<T: Send + 'static>(
         &self,
         work: impl FnOnce(&Connection) -> rusqlite::Result<T> + Send + 'static,
     ) -> Result<T, ReplayedRowsError> {
