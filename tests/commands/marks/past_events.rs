@@ -53,6 +53,11 @@ fn replay_and_verify_do_not_guess_which_marked_rows_the_backfill_has_sent(db: Db
                 ended.code != 0 && told.contains("a mark has changed") && told.contains("--before-start"),
                 "{ended:?}"
             );
+            assert_ne!(
+                relay.command(&[command], &[&range[..], &["--id", "e1"]].concat()).code,
+                0
+            );
+            assert_succeeds(&relay, &[command], &[&range[..], &["--id", "e7"]].concat());
             let since = told
                 .split_once("with --since ")
                 .unwrap()
@@ -62,7 +67,7 @@ fn replay_and_verify_do_not_guess_which_marked_rows_the_backfill_has_sent(db: Db
                 .unwrap();
             assert_succeeds(&relay, &[command], &["--since", since, "--from", "rows"]);
         }
-        let again: &[u32] = if marks.is_empty() { &[1, 3, 5, 6, 7] } else { &[6, 7] };
+        let again: &[u32] = if marks.is_empty() { &[1, 3, 5, 6, 7] } else { &[7, 6, 7] };
         assert_eq!(
             values(bed.reader(&["events"]).all()),
             events([&[1, 3, 5, 6, 7], again].concat())

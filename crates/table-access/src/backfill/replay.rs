@@ -13,6 +13,7 @@ use tailpost_source::{SourceError, TableError, TimeRange};
 use tailpost_time::future::EASTMOST;
 use tailpost_time::time_format::TimeFormat;
 
+use super::chosen_rows::chosen_rows_sql;
 use super::plan::pattern_matches_table;
 use crate::{TableConnection, TableDescription, TableMarks, TimeColumn, join_with_and, mentions_column};
 
@@ -138,7 +139,7 @@ fn has_backfill_selection_changed(replay: &RowReplay) -> bool {
     used.is_some() && used != replay.backfill.as_ref().map(checksum_of_row_selection)
 }
 
-/// Fails if marks have made old rows of the range look as if the backfill's condition had left them out.
+/// Fails if marks have made chosen rows of the range look as if the backfill's condition had left them out.
 async fn refuse_rows_hidden_by_marks(
     replay: &RowReplay,
     connection: &mut TableConnection,
@@ -152,9 +153,11 @@ async fn refuse_rows_hidden_by_marks(
     };
     let [with, without] = [Some(condition), None]
         .map(|condition| unpublished_old_rows_sql_filter(replay, table, fields, time, condition));
+    let chosen = replay.choice.as_ref().and_then(|choice| chosen_rows_sql(choice, table));
     let in_doubt = [
         table.time_condition(time, replay.times),
         marks.marked_sql(table),
+        chosen.unwrap_or_else(|| "TRUE".to_owned()),
         format!("({with}) AND ({without}) IS NOT TRUE"),
     ];
     let rows = connection.count_rows(table, &join_with_and(in_doubt.map(Some))).await?;
