@@ -157,6 +157,8 @@ impl BrokerConnection {
 
     async fn open(address: SocketAddr, host: &str, settings: &DirectSettings) -> Result<Self, ConnectionError> {
         let socket = Transport::connect_tcp_address(address, KEEPALIVE_INTERVAL).await?;
+        // The kernel would keep sending an abandoned request, even after the exit. It could then land after newer events.
+        socket.set_zero_linger()?;
         let stream = match &settings.tls {
             None => Either::Left(socket),
             Some(tls) => Either::Right(tls.start(host, socket).await?),
@@ -291,5 +293,21 @@ mod tests {
         let settings = DirectSettings::new(&sink_with("socket.connection.setup.timeout.ms: 1000"), false);
         let connected = BrokerConnection::connect(&silent.local_addr().unwrap().to_string(), &settings).await;
         assert_eq!(connected.err().unwrap().reason, "no answer within 1s");
+    }
+
+    #[tokio::test]
+    async fn the_unsent_part_of_an_abandoned_request_never_arrives() {
+        let stalled = tokio::net::TcpSocket::new_v4().unwrap();
+        stalled.set_recv_buffer_size(4096).unwrap();
+        stalled.bind(([127, 0, 0, 1], 0).into()).unwrap();
+        let stalled = stalled.listen(1).unwrap();
+        let settings = DirectSettings::new(&sink_with("client.id: stopped"), false);
+        let opened = BrokerConnection::open(stalled.local_addr().unwrap(), "localhost", &settings);
+        let mut connection = opened.await.unwrap();
+        let written = connection.stream.write(&vec![0; 1 << 20]).await.unwrap();
+        drop(connection);
+        let (mut broker, mut arrived) = (stalled.accept().await.unwrap().0, Vec::new());
+        let ended = broker.read_to_end(&mut arrived).await;
+        assert!(arrived.len() < written, "all {written} bytes have arrived: {ended:?}");
     }
 }
