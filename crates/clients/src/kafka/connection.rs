@@ -50,6 +50,9 @@ fn has_ca_configured(client: &ClientConfig) -> bool {
             .any(|name| std::env::var_os(name).is_some())
 }
 
+/// Amazon MSK fails a login with these words if too many come at once.
+pub const CONNECTION_RATE_EXCEEDED: &str = "Too many connects";
+
 pub const RENEWED: &str = "the certificate files for Kafka have changed, so tailpost connects with the new files";
 
 /// A problem with the connection to the cluster, as librdkafka reports it.
@@ -64,13 +67,12 @@ pub enum ConnectionProblem {
 impl ConnectionProblem {
     /// Classifies an error that librdkafka reports; `None` if the error can be ignored.
     pub fn from_error(error: &KafkaError, reason: &str, brokers: &BootstrapBrokers) -> Option<Self> {
-        // A connection that breaks during the SASL handshake is reported as an authentication failure too. So is one that
-        // Amazon MSK turns away because too many come at once.
+        // A connection that breaks during the SASL handshake is reported as an authentication failure too.
         let broke = [
             "Broker transport failure",
             "Timed out",
             "Host resolution",
-            "Too many connects",
+            CONNECTION_RATE_EXCEEDED,
         ]
         .iter()
         .any(|cause| reason.contains(cause));

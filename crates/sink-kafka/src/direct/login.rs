@@ -5,11 +5,16 @@ use std::time::Duration;
 use kafka_protocol::messages::{SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest};
 use kafka_protocol::protocol::StrBytes;
 use secrecy::ExposeSecret;
+use tailpost_clients::kafka::connection::CONNECTION_RATE_EXCEEDED;
 use tailpost_clients::scram::{ScramExchange, ScramHash};
+use tokio::time::sleep;
 
 use super::connection::{BrokerConnection, ConnectionError};
 use super::messages::Code;
 use super::settings::Login;
+
+const RATE_LIMIT_RETRIES: u32 = 10;
+const RATE_LIMIT_PAUSE: Duration = Duration::from_secs(1);
 
 /// Returns the time after which the broker closes the connection; `None` if the login lasts.
 pub(super) async fn log_in(
@@ -63,6 +68,19 @@ pub(super) async fn log_in(
         .map(Duration::from_millis))
 }
 
+/// For a caller without retries of its own.
+pub(super) async fn repeat_while_rate_limited<T, F: Future<Output = Result<T, ConnectionError>>>(
+    connect: impl Fn() -> F,
+) -> Result<T, ConnectionError> {
+    for _ in 0..RATE_LIMIT_RETRIES {
+        match connect().await {
+            Err(error) if error.reason.contains(CONNECTION_RATE_EXCEEDED) => sleep(RATE_LIMIT_PAUSE).await,
+            ended => return ended,
+        }
+    }
+    connect().await
+}
+
 async fn prove_password(
     connection: &mut BrokerConnection,
     login: &Login,
@@ -99,4 +117,32 @@ fn refused(reason: impl std::fmt::Display) -> ConnectionError {
         Code::Authentication,
         format_args!("SASL authentication error: {reason}"),
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn only_a_limit_on_new_connections_is_waited_out() {
+        for (answer, refusals, expected) in [
+            ("[1f]: Too many connects", 3, (true, 4)),
+            ("[1f]: Too many connects", u32::MAX, (false, RATE_LIMIT_RETRIES + 1)),
+            ("[1f]: Access denied", 3, (false, 1)),
+        ] {
+            let attempts = Cell::new(0);
+            let connect = || async {
+                attempts.update(|count| count + 1);
+                if attempts.get() > refusals {
+                    Ok(())
+                } else {
+                    Err(refused(answer))
+                }
+            };
+            let is_connected = repeat_while_rate_limited(connect).await.is_ok();
+            assert_eq!((is_connected, attempts.get()), expected, "{answer}");
+        }
+    }
 }

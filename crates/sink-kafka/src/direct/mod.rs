@@ -19,6 +19,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use driver::{SharedMachine, drive};
+use login::repeat_while_rate_limited;
 use machine::{Goal, Machine, MachineSettings};
 use messages::Code;
 use questions::connect_to_any_broker;
@@ -278,7 +279,8 @@ impl RecordProducer for DirectProducer {
 
 /// Shows `tailpost check` whether this producer can log in, and whether the broker has the requests that it needs.
 pub(crate) async fn try_login(kafka: &KafkaConfig) -> Result<(), Diagnosis> {
-    let connected = connect_to_any_broker(&DirectSettings::new(kafka, false)).await;
+    let settings = DirectSettings::new(kafka, false);
+    let connected = repeat_while_rate_limited(|| connect_to_any_broker(&settings)).await;
     let checked = connected.and_then(|connection| connection.require_versions(kafka.exactly_once));
     checked.map_err(|error| {
         diagnosis!("`direct` cannot write to Kafka at {}: {error}", kafka.brokers).with_remedy(USE_LIBRDKAFKA)
