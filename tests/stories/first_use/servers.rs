@@ -38,7 +38,7 @@ fn mariadb_with_default_binlog_settings_makes_init_print_the_steps_to_change_the
     let server = OwnServer::mysql(Flavor::Mariadb, "--skip-log-bin --binlog-format=MIXED");
     let said = init_output(&server.mysql_addresses(Flavor::Mariadb).in_database("outbox").app_url);
     for step in [
-        "log_bin = ON",
+        "add log_bin",
         "SET GLOBAL binlog_format = 'ROW';",
         "GRANT REPLICATION SLAVE, REPLICATION CLIENT",
     ] {

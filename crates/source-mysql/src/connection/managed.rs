@@ -41,7 +41,7 @@ pub(crate) fn remedy_for_disabled_binlog(hosting: DatabaseHosting) -> String {
         }
         DatabaseHosting::CloudSql => "on Cloud SQL, switch point-in-time recovery on (--enable-bin-log)".to_owned(),
         DatabaseHosting::Aurora => remedy_for_change_needing_restart(hosting, "set binlog_format = ROW"),
-        _ => remedy_for_change_needing_restart(hosting, "set log_bin = ON"),
+        _ => remedy_for_change_needing_restart(hosting, "add log_bin"),
     }
 }
 

@@ -25,7 +25,7 @@ const OWN_OUTBOX: &str = "From tailpost init, for payloads of ";
 const WHY_PROCESS: &str = "PROCESS lets a refill tell which rows a purged binlog had. It also reveals the statements of all \
                            sessions, with their values.";
 
-const PRINT_WRONG_SETTINGS: &str = "SELECT 'set log_bin = ON, binlog_format = ROW and binlog_row_image = FULL, in your \
+const PRINT_WRONG_SETTINGS: &str = "SELECT 'add log_bin, binlog_format = ROW and binlog_row_image = FULL, in your \
     service''s console or the option file' AS `To do`\n  FROM DUAL WHERE NOT (@@global.log_bin AND @@global.binlog_format = \
     'ROW' AND @@global.binlog_row_image LIKE 'FULL%')";
 
