@@ -1,5 +1,9 @@
 //! Completes the error of a refused event, so that its dead letter and its audit line can hide what the masks hide.
 
+use tailpost_core::event::{Change, ChangeEvent, SelectedAs};
+use tailpost_core::row::CellValue;
+
+use super::mask::MaskProcessor;
 use super::{AnyProcessor, ProcessError, ProcessorChain};
 
 impl ProcessorChain {
@@ -10,6 +14,10 @@ impl ProcessorChain {
                 AnyProcessor::Mask(mask) => mask.id_if_masked_last_event(),
                 AnyProcessor::Outbox(_) | AnyProcessor::Filter(_) | AnyProcessor::Validate(_) => None,
             });
+        }
+        if matches!(self.processors[index], AnyProcessor::Outbox(_)) && self.masks().next().is_some() {
+            let event = (*error.change).clone();
+            return self.with_fully_masked_event(error, event);
         }
         error
     }
@@ -30,10 +38,42 @@ impl ProcessorChain {
                 break;
             }
         }
-        error.progress.exposes_values |= (self.processors.iter())
-            .any(|processor| matches!(processor, AnyProcessor::Mask(mask) if mask.leaves_copy_in_other_column(&event)));
         *error.partial_record = partial_record.unwrap_or_else(|| self.non_outbox_partial_record(&event));
+        self.with_fully_masked_event(error, event)
+    }
+
+    fn masks(&self) -> impl Iterator<Item = &MaskProcessor> {
+        self.processors.iter().filter_map(|processor| match processor {
+            AnyProcessor::Mask(mask) => Some(&**mask),
+            AnyProcessor::Outbox(_) | AnyProcessor::Filter(_) | AnyProcessor::Validate(_) => None,
+        })
+    }
+
+    /// `event` has been through all its masks.
+    fn with_fully_masked_event(&self, mut error: ProcessError, mut event: ChangeEvent) -> ProcessError {
+        error.progress.exposes_values |= self.masks().any(|mask| mask.leaves_copy_in_other_column(&event));
+        self.blank_unread_copies(&mut event);
         error.progress.fully_masked = Some(event);
         error
+    }
+
+    /// An application writes a value to two columns during a rename. No record has the copy, but a dead letter would.
+    fn blank_unread_copies(&self, event: &mut ChangeEvent) {
+        let (Change::Row(change), SelectedAs::Outbox, Some(guard)) = (&mut event.change, event.selection, &self.guard)
+        else {
+            return;
+        };
+        let cells = change.after.iter_mut().flat_map(|row| row.values.iter_mut());
+        for (cell, column) in cells.zip(&change.table.columns) {
+            let is_copy = self.masks().any(|mask| mask.has_hidden(cell));
+            if is_copy
+                && guard
+                    .fields
+                    .find_setting_that_reads(&change.table, &column.name)
+                    .is_none()
+            {
+                *cell = CellValue::Null;
+            }
+        }
     }
 }

@@ -11,7 +11,7 @@ use super::{AnyProcessor, ProcessorChain};
 
 #[derive(Debug)]
 pub(super) struct TableGuard {
-    fields: OutboxFields,
+    pub(super) fields: OutboxFields,
     /// The processors, if the keys of delivered rows are kept on a server. Otherwise it is empty.
     beside_shared_keys: Vec<ProcessorConfig>,
     faults: TableCache<Option<Diagnosis>>,

@@ -52,7 +52,7 @@ pub(super) struct ChainProgress {
     pub(super) unused: Option<usize>,
     /// The rules that have failed, if a mask has refused it. They have changed nothing.
     pub(super) failed_paths: Vec<EventPath>,
-    /// The event after the remaining masks; `None` if no processor remains.
+    /// The event after all masks, without copies of the values that they hide; `None` if it needs no change.
     pub(super) fully_masked: Option<ChangeEvent>,
     /// Whether a mask has failed, so that even the fully masked event may have a value that it hides.
     pub(super) exposes_values: bool,

@@ -42,6 +42,8 @@ pub(super) struct MaskProcessor {
     /// The number of events that were changed since the count was last taken.
     changed: u64,
     has_changed_last_event: bool,
+    /// The cells that the rules have replaced in the last event.
+    replaced_cells: Vec<CellValue>,
     tables: Vec<OutboxPattern>,
     rules: Vec<(MaskRule, CompiledMaskAction)>,
     columns: TableCache<Vec<MaskedColumn>>,
@@ -100,6 +102,7 @@ impl MaskProcessor {
             id: Arc::from(config.id.as_str()),
             changed: 0,
             has_changed_last_event: false,
+            replaced_cells: Vec::new(),
             tables: config.tables.clone(),
             rules: rules.collect(),
             columns: TableCache::default(),
@@ -128,8 +131,14 @@ impl MaskProcessor {
         self.applies_to(event) && all.clone().any(has_copy)
     }
 
+    /// Whether a rule has replaced a cell with these bytes in the last event.
+    pub(super) fn has_hidden(&self, cell: &CellValue) -> bool {
+        cell.bytes().is_some() && self.replaced_cells.iter().any(|old| old.bytes() == cell.bytes())
+    }
+
     /// Applies all rules that do not fail on this event.
     pub(super) fn mask_what_it_can(&mut self, event: &mut ChangeEvent) -> MaskResult {
+        self.replaced_cells.clear();
         if !self.applies_to(event) {
             return MaskResult::default();
         }
@@ -162,7 +171,8 @@ impl MaskProcessor {
             failed_paths: failed.map(|((rule, _), _)| rule.path.clone()).collect(),
             problem: pass.problem,
         };
-        edits.into_iter().for_each(|edit| edit.apply_to(&mut event.change));
+        let replaced = edits.into_iter().filter_map(|edit| edit.apply_to(&mut event.change));
+        self.replaced_cells.extend(replaced);
         result
     }
 }
@@ -182,17 +192,17 @@ fn list_masked_columns(rules: &[(MaskRule, CompiledMaskAction)], table: &Table) 
 }
 
 impl Edit {
-    fn apply_to(self, change: &mut Change) {
+    /// Returns the cell's old value.
+    fn apply_to(self, change: &mut Change) -> Option<CellValue> {
         match (self, change) {
             (Self::Content(content), Change::Message(message)) => message.content = content,
             (Self::Cell { image, at, value }, Change::Row(change)) => {
-                let row = change.before.iter_mut().chain(&mut change.after).nth(image);
-                if let Some(cell) = row.and_then(|row| row.values.get_mut(at)) {
-                    *cell = value;
-                }
+                let row = change.before.iter_mut().chain(&mut change.after).nth(image)?;
+                return Some(std::mem::replace(row.values.get_mut(at)?, value));
             }
             _ => {}
         }
+        None
     }
 }
 

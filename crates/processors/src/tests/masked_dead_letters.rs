@@ -96,25 +96,40 @@ fn an_event_that_a_mask_fails_on_is_stored_only_where_that_is_allowed() {
 
 #[test]
 fn a_copy_of_the_masked_column_reaches_no_dead_letter_on_a_server() {
-    let pipeline = load(
-        ONE_TABLE,
-        &format!("{NEEDS_SKU}, {MASK}"),
-        &format!("{KAFKA}, dead_letter: {TOPIC}"),
-    )
-    .unwrap();
-    for (body, expected) in [
-        (r#"{"email":"secret"}"#, Some(DeadLetterError::Unmasked)),
-        (r#"{"email":null,"a":1}"#, None),
-    ] {
-        let event = row(&format!(r#"aggregate_id=1 payload={{"email":"secret"}} body={body}"#));
-        let error = ProcessorChain::new(&pipeline).process(event).unwrap_err();
-        assert_eq!(
-            DeadLetterBuilder::new(&pipeline)
-                .unwrap()
-                .build_for_event(&error, UNIX_EPOCH)
-                .err(),
-            expected
-        );
+    // The validation refuses the event before the mask, and the outbox processor after it.
+    let strict = MASK.replace("raw_payload: true", "raw_payload: true, strict: true");
+    for processors in [format!("{NEEDS_SKU}, {MASK}"), strict] {
+        let pipeline = load(ONE_TABLE, &processors, &format!("{KAFKA}, dead_letter: {TOPIC}")).unwrap();
+        for (body, expected) in [
+            (r#"{"email":"secret"}"#, Some(DeadLetterError::Unmasked)),
+            (r#"{"email":null,"a":1}"#, None),
+        ] {
+            let event = row(&format!(
+                r#"aggregate_id=1 aggregate_type event_type payload={{"email":"secret"}} body={body}"#
+            ));
+            let error = ProcessorChain::new(&pipeline).process(event).unwrap_err();
+            let mut builder = DeadLetterBuilder::new(&pipeline).unwrap();
+            assert_eq!(builder.build_for_event(&error, UNIX_EPOCH).err(), expected);
+        }
+    }
+}
+
+#[test]
+fn a_dead_letter_on_a_server_lacks_the_unread_copy_of_a_masked_cell() {
+    let mask = "{type: mask, rules: [{path: ssn, action: replace, value: X}]}";
+    let outbox = "{type: outbox, raw_payload: true}";
+    for processors in [format!("{mask}, {outbox}"), format!("{NEEDS_SKU}, {mask}, {outbox}")] {
+        let pipeline = load(ONE_TABLE, &processors, &format!("{KAFKA}, dead_letter: {TOPIC}")).unwrap();
+        for (cells, key) in [("aggregate_id=1 tax_no=secret", "1"), ("aggregate_id=secret", "secret")] {
+            let event = row(&format!("{cells} ssn=secret note=kept payload"));
+            let error = ProcessorChain::new(&pipeline).process(event).unwrap_err();
+            let mut builder = DeadLetterBuilder::new(&pipeline).unwrap();
+            let letter = format!("{:?}", builder.build_for_event(&error, UNIX_EPOCH).unwrap());
+            assert!(
+                letter.contains("kept") && letter.contains("secret") == (key == "secret"),
+                "{letter}"
+            );
+        }
     }
 }
 
