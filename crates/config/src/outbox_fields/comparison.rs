@@ -145,7 +145,8 @@ impl OutboxFields {
             }
             None => table,
         };
-        problems.extend(processor.missing_column_problems(fields, &further));
+        let is_renamed = |field: &ReferencedField| self.is_renamed(field, fields);
+        problems.extend(processor.missing_column_problems(fields, &further, &is_renamed));
         let of_file = self
             .rule_faults(fields, Some(processor))
             .into_iter()
@@ -301,12 +302,17 @@ impl ProcessorFields {
     }
 
     /// One problem for each missing column: that of the field which needs the column most.
-    fn missing_column_problems(&self, table: OutboxTable<'_>, further: &[&ReferencedField]) -> Vec<ColumnProblem> {
+    fn missing_column_problems(
+        &self,
+        table: OutboxTable<'_>,
+        further: &[&ReferencedField],
+        is_renamed: &dyn Fn(&ReferencedField) -> bool,
+    ) -> Vec<ColumnProblem> {
         let worst_of_own = self.layout.map_or(Severity::NotReady, |_| Severity::FailsCheck);
         let own = self.fields.iter().map(|field| (field, worst_of_own));
         let mut found: Vec<(&str, ColumnProblem)> = Vec::new();
         for (field, worst) in own.chain(further.iter().map(|field| (*field, Severity::FailsCheck))) {
-            let Some(mut problem) = self.problem_if_column_missing(field, table) else {
+            let Some(mut problem) = self.problem_if_column_missing(field, table, is_renamed) else {
                 continue;
             };
             problem.severity = problem.severity.min(worst);
@@ -319,7 +325,12 @@ impl ProcessorFields {
         found.into_iter().map(|(_, problem)| problem).collect()
     }
 
-    fn problem_if_column_missing(&self, field: &ReferencedField, table: OutboxTable<'_>) -> Option<ColumnProblem> {
+    fn problem_if_column_missing(
+        &self,
+        field: &ReferencedField,
+        table: OutboxTable<'_>,
+        is_renamed: &dyn Fn(&ReferencedField) -> bool,
+    ) -> Option<ColumnProblem> {
         if table.is_field_in_replication_log(field) || ROW_ORIGIN_FIELDS.contains(&field.name.as_str()) {
             return None;
         }
@@ -361,6 +372,10 @@ impl ProcessorFields {
                 format!(", which `{}` requires of each event", field.setting),
             ),
             FieldPurpose::Named => (Severity::FailsCheck, format!(", which `{}` names", field.setting)),
+            FieldPurpose::Header if !is_unlogged && is_renamed(field) => {
+                (Severity::FailsCheck, format!(", which `{}` names", field.setting))
+            }
+            FieldPurpose::Header => (Severity::Warning, String::new()),
             FieldPurpose::Optional if is_meant => (Severity::Warning, String::new()),
             FieldPurpose::Unsent if !field.is_default => (Severity::Warning, String::new()),
             FieldPurpose::Optional | FieldPurpose::Unsent | FieldPurpose::Rule => return None,
@@ -401,18 +416,18 @@ impl ProcessorFields {
 
 /// The way through a rename, and the setting that permits a missing column. `setting` is where its name is corrected.
 fn other_remedies(field: &ReferencedField, setting: &str) -> Vec<String> {
-    let rename = (setting.starts_with("columns.") && !field.is_default).then(|| {
-        format!(
-            "if the column was renamed, list both names there, as in `[NEW, {}]`",
-            field.name
-        )
-    });
+    let list = match field.purpose {
+        _ if setting.starts_with("columns.") => (!field.is_default).then(|| format!("[NEW, {}]", field.name)),
+        FieldPurpose::Header => Some(format!("{{from: [OTHER, {}]}}", field.name)),
+        _ => None,
+    };
+    let rename = list.map(|list| format!("if the column was renamed, list both names there, as in `{list}`"));
     let permit = match (field.purpose, field.setting.as_str()) {
         (FieldPurpose::Key, "key" | "columns.aggregate_id") => {
             Some("to send records without a key, set `key: null`, and name no such column")
         }
         (FieldPurpose::Named, "columns.event_id") => Some("to take the ids from the log's positions, set it to `null`"),
-        (FieldPurpose::Named, "columns.partition" | "idempotency_key") => {
+        (FieldPurpose::Named, "columns.partition" | "idempotency_key") | (FieldPurpose::Header, _) => {
             Some("to do without the column, set `on_missing: skip`")
         }
         (FieldPurpose::Named, _) => Some("to do without the column, remove that setting"),

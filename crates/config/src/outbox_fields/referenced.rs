@@ -39,6 +39,8 @@ pub(super) enum FieldPurpose {
     Named,
     /// A filter tests the field, or a mask hides it. `rule_columns` judges its absence.
     Rule,
+    /// A table may lack the field of an additional header, but not because of a rename.
+    Header,
     /// An event without the field still becomes a record.
     Optional,
 }
@@ -130,7 +132,7 @@ pub(super) fn field_that_separates_orders(outbox: &OutboxConfig, sinks: &[&SinkC
 
 /// The fields for a record's key, value and headers.
 pub(super) fn fields_needed_for_record(outbox: &OutboxConfig, sinks: &[&SinkConfig]) -> Vec<ReferencedField> {
-    use FieldPurpose::{Key, Named, Optional, Required};
+    use FieldPurpose::{Header, Key, Named, Optional, Required};
     let needs_key = sinks.iter().any(|sink| is_ordered_by_key(sink) && sink.key().is_none());
     let columns = &outbox.columns;
     let additional = Required.optional_unless(outbox.on_missing == OnMissing::Reject);
@@ -159,12 +161,13 @@ pub(super) fn fields_needed_for_record(outbox: &OutboxConfig, sinks: &[&SinkConf
         Some(KeyRule::Field(field)) => fields.push(listed("key", &field.name, of_key)),
         Some(KeyRule::Absent) | None => {}
     }
+    let of_header = if deciding == Named { Header } else { additional };
     for (name, header) in &outbox.additional_headers {
         let setting = format!("additional_headers.{name}");
         fields.extend(match header {
-            AdditionalHeader::Field(field) => vec![listed(&setting, &field.name, additional)],
+            AdditionalHeader::Field(field) => vec![listed(&setting, &field.name, of_header)],
             AdditionalHeader::Template(template) => {
-                fields_needed_by_template(outbox, OUTBOX_PROCESSOR, &setting, template, additional)
+                fields_needed_by_template(outbox, OUTBOX_PROCESSOR, &setting, template, of_header)
             }
         });
     }

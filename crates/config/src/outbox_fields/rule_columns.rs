@@ -1,4 +1,4 @@
-//! Decides whether a table must have the column of a mask's rule or a filter's test.
+//! Decides whether a table must have the column of a mask's rule, a filter's test or an additional header.
 //!
 //! A rule may be meant for another table. So the decision needs the columns of all selected tables, which the source notes here.
 
@@ -8,6 +8,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tailpost_core::event::SelectedAs;
 use tailpost_core::report::{Diagnosis, diagnosis};
 
+use super::referenced::{FieldPurpose, ReferencedField};
 use super::{OutboxFields, OutboxTable, ProcessorFields};
 use crate::is_nearly_equal;
 use crate::pipeline::{ProcessorConfig, SourceConfig, column_names_match_loosely};
@@ -50,6 +51,15 @@ struct SeenTable {
     unlogged: BTreeSet<String>,
 }
 
+impl SeenTable {
+    /// A column that the table never had together with `name`; `None` also if it never had `name`.
+    fn find_column_in_place_of<'t>(&self, name: &str, table: OutboxTable<'t>) -> Option<&'t String> {
+        let companions = self.companions.get(name)?;
+        let mut columns = table.columns.iter();
+        columns.find(|column| !table.unlogged.contains(column) && !companions.contains(*column))
+    }
+}
+
 impl RuleProcessor {
     fn new(processor: &ProcessorConfig) -> Option<Self> {
         let (id, tables, sees_outboxes, columns) = match processor {
@@ -86,16 +96,21 @@ impl RuleProcessor {
     }
 
     fn describe_missing(&self, name: &str, suggestion: Option<&String>) -> Diagnosis {
-        let (kind, key, owner) = if self.is_mask {
-            ("mask", "rules", "the rule")
+        let (kind, key, owner, rename) = if self.is_mask {
+            let rename = "write the rule once for each name, both with `optional: true`";
+            ("mask", "rules", "the rule", rename)
         } else {
-            ("filter", "where", "the filter")
+            let rename = "test the old name to send or replay the older rows, and then the new name";
+            ("filter", "where", "the filter", rename)
         };
         let column = suggestion.map_or_else(|| "the right column".to_owned(), |suggestion| format!("`{suggestion}`"));
         diagnosis!("has no column `{name}`, which the {kind} `{}` expects", self.id)
             .with_remedy(format!("name {column} in its `{key}`"))
             .with_remedy(format!(
-                "if the table may lack that column, set `optional: true` in {owner}"
+                "a row keeps the names that it was written with, so after a rename, {rename}"
+            ))
+            .with_remedy(format!(
+                "only if no other column has those values, set `optional: true` in {owner}"
             ))
     }
 }
@@ -141,11 +156,10 @@ impl RuleColumns {
         }
         let seen = self.lock();
         let own = seen.tables.get(&(table.schema.to_owned(), table.name.to_owned()));
-        let companions = own.and_then(|own| own.companions.get(name));
+        let other_column = own.and_then(|own| own.find_column_in_place_of(name, table));
         // A column that was only added or dropped, or that the log lacks, leaves no value under another name.
-        let has_other_column = companions.map(|companions| logged().any(|column| !companions.contains(column)));
-        if rules.is_mask && (has_other_column == Some(false) || own.is_some_and(|own| rules.finds(name, &own.unlogged)))
-        {
+        let is_added_or_dropped = other_column.is_none() && own.is_some_and(|own| own.companions.contains_key(name));
+        if rules.is_mask && (is_added_or_dropped || own.is_some_and(|own| rules.finds(name, &own.unlogged))) {
             return None;
         }
         let setting = format!("columns.{name}");
@@ -156,14 +170,13 @@ impl RuleColumns {
         });
         let is_elsewhere = seen.tables.values().any(|other| other.companions.contains_key(name));
         let similar = logged().find(|column| !is_elsewhere && is_nearly_equal(column, name));
-        let suggestion = renamed.map(|field| &field.name).or(similar);
+        let suggestion = renamed.map(|field| &field.name).or(similar).or(other_column);
         let is_named = rules
             .tables
             .iter()
             .any(|pattern| pattern.is_literal() && table.matches(pattern));
         let has_no_other_use = !self.selects_messages && (self.selects_one_table || seen.is_complete && !is_elsewhere);
-        (suggestion.is_some() || is_named || has_no_other_use || has_other_column == Some(true))
-            .then(|| rules.describe_missing(name, suggestion))
+        (suggestion.is_some() || is_named || has_no_other_use).then(|| rules.describe_missing(name, suggestion))
     }
 
     /// A wildcard of the source hides a typo in `tables` until the tables are known.
@@ -218,11 +231,20 @@ impl OutboxFields {
             .unwrap_or_default()
     }
 
+    /// Whether the table has had the field's column at another time, and has another column in its place.
+    pub(super) fn is_renamed(&self, field: &ReferencedField, table: OutboxTable<'_>) -> bool {
+        let seen = self.rules.lock();
+        let own = seen.tables.get(&(table.schema.to_owned(), table.name.to_owned()));
+        own.is_some_and(|own| own.find_column_in_place_of(&field.name, table).is_some())
+    }
+
     pub(super) fn note_columns(&self, table: OutboxTable<'_>, selection: SelectedAs) {
-        if self.rules.processors.is_empty() {
+        let outbox = self.processor_for_table(table.name_case, table.schema, table.name);
+        let mut of_headers = Vec::from_iter(outbox.into_iter().flat_map(|outbox| &outbox.fields));
+        of_headers.retain(|field| field.purpose == FieldPurpose::Header && table.is_field_in_replication_log(field));
+        if self.rules.processors.is_empty() && of_headers.is_empty() {
             return;
         }
-        let outbox = self.processor_for_table(table.name_case, table.schema, table.name);
         let unpacked = outbox.filter(|outbox| selection == SelectedAs::Outbox && outbox.layout.is_some());
         let logged = unpacked.map_or_else(
             || {
@@ -241,13 +263,13 @@ impl OutboxFields {
             .entry((table.schema.to_owned(), table.name.to_owned()))
             .or_default();
         own.unlogged.extend(table.unlogged.iter().cloned());
-        for rules in &self.rules.processors {
-            for name in rules.columns.iter().filter(|name| rules.finds(name, &logged)) {
-                own.companions
-                    .entry(name.clone())
-                    .or_default()
-                    .extend(logged.iter().cloned());
-            }
+        let of_rules = (self.rules.processors.iter())
+            .flat_map(|rules| rules.columns.iter().filter(|name| rules.finds(name, &logged)));
+        for name in of_rules.chain(of_headers.iter().map(|field| &field.name)) {
+            own.companions
+                .entry(name.clone())
+                .or_default()
+                .extend(logged.iter().cloned());
         }
     }
 

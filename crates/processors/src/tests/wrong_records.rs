@@ -461,6 +461,34 @@ fn a_rule_without_its_column_halts_unless_it_is_meant_for_another_table() {
 }
 
 #[test]
+fn a_row_from_before_a_rename_halts_with_a_remedy_that_keeps_its_value() {
+    let header = |more| outbox(&format!("additional_headers: {{h: zone}}, {more}"));
+    let (renamed, added) = ("payload=1 region=eu", "payload=1");
+    for (processors, cells, expected) in [
+        (
+            filter("where: {zone: {eq: eu}}"),
+            renamed,
+            "halts name `region` in its `where`",
+        ),
+        (filter("where: {zone: {eq: eu}}"), renamed, "halts test the old name"),
+        (mask("zone", ""), renamed, "halts once for each name"),
+        (mask("zone? region?", ""), renamed, "sent"),
+        (header(""), renamed, "halts `{from: [OTHER, zone]}`"),
+        (header(""), added, "sent"),
+        (header("on_missing: skip"), renamed, "sent"),
+        (
+            outbox("additional_headers: {h: {from: [region, zone]}}"),
+            renamed,
+            "sent",
+        ),
+    ] {
+        let catalog = [("outbox", "payload zone")];
+        let pipeline = with_catalog(pipeline(ONE_TABLE, &processors), SelectedAs::Outbox, &catalog);
+        assert_outcome(&pipeline, row(cells), expected);
+    }
+}
+
+#[test]
 fn a_mask_finds_other_spellings_and_refuses_a_value_that_it_misses() {
     for (rules, payload, expected) in [
         (

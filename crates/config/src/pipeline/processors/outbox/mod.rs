@@ -117,7 +117,7 @@ keys! {
         debezium_cloudevent: Option<DebeziumCloudEvent> = debezium::cloudevent_parser().optional(),
         /// Makes the value a JSON object with `payload` and these members. Needs `raw_payload`.
         envelope_fields: Vec<(String, String)> = envelope_fields_parser().or_empty(),
-        /// Sends a null payload as a null value. Otherwise its event is `invalid`.
+        /// Sends a null payload as a null value. Otherwise its event is `invalid`, unless an envelope wraps the null.
         tombstone_on_null: bool = boolean().with_default(false).with_documented_default("`false`, unless `column_formats` or `layout: wolverine` is set"),
         /// Like `tombstone_on_null`, but also for an empty or blank text that is not binary. Needs `raw_payload`.
         tombstone_on_empty: bool = boolean().with_default(false),
