@@ -2,6 +2,7 @@
 
 mod commands;
 mod dead_letters;
+mod encoders;
 mod letter_replays;
 mod payloads;
 mod subject;
@@ -23,8 +24,9 @@ const MAX_GROWTH: f64 = 12.0;
 type Measure = fn(&Bench, &Postgres, &mut FeatureRow<'_>) -> Result<(), BenchError>;
 
 pub fn measure(bench: &Bench, report: &mut Report, postgres: &Postgres, mysql: &Mysql) -> Result<(), BenchError> {
-    let rows: [(&str, Measure); 7] = [
+    let rows: [(&str, Measure); 8] = [
         ("feature-payloads", payloads::of_large_payloads),
+        ("feature-encoders", encoders::measure),
         ("feature-fields", payloads::of_fields),
         ("feature-letters", dead_letters::measure),
         ("feature-verify-rows", commands::of_verified_rows),

@@ -16,7 +16,7 @@ const LARGE_BYTES: u64 = 20_000_000;
 const MAX_MEGABYTES_OF_REFUSAL: f64 = 1000.0;
 
 /// The value of the member `items`, as SQL, for a payload of `size` bytes.
-const SHAPES: [(&str, &str); 7] = [
+pub(super) const SHAPES: [(&str, &str); 7] = [
     ("a long text", "'[\"' || repeat('lorem ipsum ', size / 12) || '\"]'"),
     ("numbers", "'[' || repeat('7,', size / 2) || '7]'"),
     (
@@ -76,44 +76,64 @@ pub fn of_large_payloads(bench: &Bench, server: &Postgres, row: &mut FeatureRow<
     fs::create_dir_all(&schemas).tried("make a directory")?;
     let schema = r#"{"required": ["id"], "properties": {"items": {"items": {"not": {"type": "null"}}}}}"#;
     fs::write(schemas.join("1.0.0.json"), schema).tried("write a schema")?;
-    for (shape, items) in SHAPES {
-        let (mut database, mut subjects) = (database(bench, server)?, Vec::new());
-        for (_, before, keys) in PROCESSORS {
-            let parts = [
-                &format!("{before} {}", outbox("orders", keys)),
-                TO_A_FILE,
-                "errors: {rejected: skip}",
-            ];
-            subjects.push(Subject::begun(bench, &mut database, parts)?);
+    for shape in SHAPES {
+        let pipelines = PROCESSORS.map(|(name, before, keys)| {
+            let processors = format!("{before} {}", outbox("orders", keys));
+            (
+                name,
+                [processors, TO_A_FILE.to_owned(), "errors: {rejected: skip}".to_owned()],
+            )
+        });
+        measure_shape(bench, server, row, shape, &pipelines)?;
+    }
+    Ok(())
+}
+
+/// Runs each named pipeline on one payload of this shape, and on one of a tenth of the size.
+pub(super) fn measure_shape(
+    bench: &Bench,
+    server: &Postgres,
+    row: &mut FeatureRow<'_>,
+    (shape, items): (&str, &str),
+    pipelines: &[(&str, [String; 3])],
+) -> Result<(), BenchError> {
+    let (mut database, mut subjects) = (database(bench, server)?, Vec::new());
+    for (_, parts) in pipelines {
+        subjects.push(Subject::begun(
+            bench,
+            &mut database,
+            parts.each_ref().map(String::as_str),
+        )?);
+    }
+    let mut runs = vec![[(0, Usage::default()); 2]; pipelines.len()];
+    for (at, size) in [LARGE_BYTES / 10, LARGE_BYTES].into_iter().enumerate() {
+        let payload = format!(
+            r#"'{{"id":1,"items":' || {} || '}}'"#,
+            items.replace("size", &size.to_string())
+        );
+        insert(&mut database, 0..1, "'Order'", &payload)?;
+        for (runs, subject) in runs.iter_mut().zip(&subjects) {
+            runs[at] = (size, subject.drain()?);
         }
-        let mut runs = PROCESSORS.map(|_| [(0, Usage::default()); 2]);
-        for (at, size) in [LARGE_BYTES / 10, LARGE_BYTES].into_iter().enumerate() {
-            let payload = format!(
-                r#"'{{"id":1,"items":' || {} || '}}'"#,
-                items.replace("size", &size.to_string())
-            );
-            insert(&mut database, 0..1, "'Order'", &payload)?;
-            for (runs, subject) in runs.iter_mut().zip(&subjects) {
-                runs[at] = (size, subject.drain()?);
-            }
-        }
-        for (((name, ..), runs), subject) in PROCESSORS.into_iter().zip(runs).zip(&subjects) {
-            let title = format!("{name}, {shape}");
-            let (max, outcome) = if subject.output().contains("event skipped") {
-                subject.expect_output("the limit of")?;
-                (MAX_MEGABYTES_OF_REFUSAL, "refused at a limit")
-            } else {
-                (LARGE_BYTES as f64 * 10.0 / 1e6, "sent")
-            };
-            row.at_most(
-                format!("{title}: memory"),
-                megabytes(&runs[1].1),
-                max,
-                "MB",
-                outcome.to_owned(),
-            );
-            row.tenfold(&title, "bytes", runs);
-        }
+    }
+    for (((name, _), runs), subject) in pipelines.iter().zip(runs).zip(&subjects) {
+        let title = format!("{name}, {shape}");
+        let (max, outcome) = if subject.output().contains("event skipped") {
+            subject
+                .expect_output("the limit of")
+                .or_else(|_| subject.expect_output("expected at most"))?;
+            (MAX_MEGABYTES_OF_REFUSAL, "refused at a limit")
+        } else {
+            (LARGE_BYTES as f64 * 10.0 / 1e6, "sent")
+        };
+        row.at_most(
+            format!("{title}: memory"),
+            megabytes(&runs[1].1),
+            max,
+            "MB",
+            outcome.to_owned(),
+        );
+        row.tenfold(&title, "bytes", runs);
     }
     Ok(())
 }

@@ -8,7 +8,7 @@ mod bad_events;
 mod busy_key;
 mod cluster;
 mod drain;
-mod encoding;
+pub mod encoding;
 mod memory;
 mod network;
 mod outbox;

@@ -86,7 +86,7 @@ pub fn measure(bench: &Bench, results: &mut Results, server: &Postgres) -> Resul
     };
     let spec_key = format!("schema_registry: {{url: '{}'}}", registry.address());
     for format in FORMATS.iter().filter(|format| bench.settings.wants(format.row)) {
-        let id = register_schema(&registry, format)?.to_be_bytes();
+        let id = register_schema(&registry, format.row, format.type_in_registry, format.schema)?.to_be_bytes();
         let read_number = |value: &[u8]| (format.read_number)(value.strip_prefix(&[0])?.strip_prefix(&id)?);
         let sink_keys = format!(
             ", encoding: {{type: {}, subject: {}}}",
@@ -106,14 +106,14 @@ pub fn measure(bench: &Bench, results: &mut Results, server: &Postgres) -> Resul
 }
 
 /// Returns the schema's id.
-fn register_schema(registry: &OwnServer, format: &MeasuredFormat) -> Result<u32, BenchError> {
+pub fn register_schema(registry: &OwnServer, subject: &str, kind: &str, schema: &str) -> Result<u32, BenchError> {
     #[derive(Deserialize)]
     struct RegistrationAnswer {
         id: u32,
     }
-    let url = format!("{}/subjects/{}/versions", registry.address(), format.row);
-    let schema = json!({"schemaType": format.type_in_registry, "schema": format.schema});
-    wait_for(&format!("register {}", format.row), async {
+    let url = format!("{}/subjects/{subject}/versions", registry.address());
+    let schema = json!({"schemaType": kind, "schema": schema});
+    wait_for(&format!("register {subject}"), async {
         let response = http()?.post(url).json(&schema).send().await?;
         Ok(response.error_for_status()?.json::<RegistrationAnswer>().await?.id)
     })
