@@ -12,6 +12,7 @@ use crate::shapes::encoding::register_schema;
 const AVRO_ITEM: &str = r#"{"type": "record", "name": "Item", "fields": [{"name": "n", "type": "int", "default": 0},
     {"name": "sku", "type": ["null", "string"]}, {"name": "a", "type": ["null", "int", "Item"]}]}"#;
 const AVRO_MAP: &str = r#"{"type": "map", "values": "long"}"#;
+const PROTOBUF_KEYS: &str = "type: protobuf, message: Order";
 
 /// The type of one item in Avro and in Protobuf, for each of [`SHAPES`]. No Avro type fits lists of any depth.
 const ITEM_TYPES: [(Option<&str>, &str); SHAPES.len()] = [
@@ -49,20 +50,19 @@ pub fn measure(bench: &Bench, server: &Postgres, row: &mut FeatureRow<'_>) -> Re
         let [typed, untyped] = [&format!("repeated {protobuf}"), "google.protobuf.Value"].map(protobuf_schema);
         let json = r#"{"required": ["id"], "properties": {"items": {"items": {"not": {"type": "null"}}}}}"#;
         let encoders = [
-            ("Avro", "avro", "AVRO", avro.map(avro_schema)),
-            ("Protobuf", "protobuf", "PROTOBUF", Some(typed)),
-            ("Protobuf's `Value`", "protobuf", "PROTOBUF", Some(untyped)),
-            ("JSON Schema", "json_schema", "JSON", Some(json.to_owned())),
+            ("Avro", "type: avro", "AVRO", avro.map(avro_schema)),
+            ("Protobuf", PROTOBUF_KEYS, "PROTOBUF", Some(typed)),
+            ("Protobuf's `Value`", PROTOBUF_KEYS, "PROTOBUF", Some(untyped)),
+            ("JSON Schema", "type: json_schema", "JSON", Some(json.to_owned())),
         ];
         let mut pipelines = Vec::new();
-        for (name, type_in_pipeline, type_in_registry, schema) in encoders {
+        for (name, keys, type_in_registry, schema) in encoders {
             let (Some(schema), subject) = (schema, bench.unique_name()) else {
                 continue;
             };
             register_schema(&registry, &subject, type_in_registry, &schema)?;
-            let sink = format!(
-                "{{type: file, config: {{id: file, path: events, encoding: {{type: {type_in_pipeline}, subject: {subject}}}}}}}"
-            );
+            let sink =
+                format!("{{type: file, config: {{id: file, path: events, encoding: {{{keys}, subject: {subject}}}}}}}");
             pipelines.push((name, [outbox("orders", ""), sink, more.clone()]));
         }
         measure_shape(bench, server, row, shape, &pipelines)?;
