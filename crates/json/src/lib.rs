@@ -22,7 +22,7 @@ pub use connect_schema::{ConnectSchema, strip_connect_schema, wrap_with_connect_
 pub use double::format_java_double;
 pub use edit::{EditAction, EditError, JsonLookup, edit_at_paths};
 pub use expand::{expand_like_debezium, infer_connect_schema, write_number};
-pub use limits::{LimitExceeded, TreeError, check_header_text, parse_tree};
+pub use limits::{LimitExceeded, TreeError, check_growth, check_header_text, parse_tree};
 pub use nested::{MemberPath, any_nested_member, has_duplicate_member};
 pub use reader::{JsonReadError, JsonReader, JsonToken, MemberNameMatcher};
 pub use scan::unescaped_prefix_len;

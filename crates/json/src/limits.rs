@@ -81,7 +81,7 @@ fn estimate_tree(text: &str) -> Result<(), LimitExceeded> {
 }
 
 /// Checks the length of a result that is being written from an input.
-pub(crate) fn check_growth(input_bytes: usize, result_bytes: usize) -> Result<(), LimitExceeded> {
+pub fn check_growth(input_bytes: usize, result_bytes: usize) -> Result<(), LimitExceeded> {
     let fits = result_bytes <= input_bytes.saturating_mul(2).saturating_add(MAX_GROWTH_BYTES);
     fits.then_some(()).ok_or(LimitExceeded::Growth)
 }

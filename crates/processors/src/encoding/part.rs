@@ -9,6 +9,7 @@ use tailpost_core::record::encoded::{RecordPart, UsedSchema};
 use tailpost_core::report::error_text::one_line_excerpt;
 use tailpost_encoding::registry::{FetchedSchema, RegistryAnswer, SchemaCache, SchemaSelector};
 use tailpost_encoding::{Encoder, EncoderInput, RegistrySchemaId, SchemaMismatch};
+use tailpost_json::check_growth;
 
 use super::EncodingFailure;
 use crate::field::FieldText;
@@ -153,7 +154,10 @@ impl PartEncoder {
                 message,
                 &mut self.buffer,
             )
-            .map(|()| Bytes::copy_from_slice(&self.buffer))
+            .map(|()| match self.buffer.len() {
+                ..=MAX_KEPT_BUFFER => Bytes::copy_from_slice(&self.buffer),
+                _ => Bytes::from(std::mem::take(&mut self.buffer).into_boxed_slice()),
+            })
         };
         let is_chosen = |recent: &&RecentSchema| {
             recent.description.subject == self.subject.text
@@ -260,6 +264,7 @@ pub fn write_confluent_wire_format(
     if RegistrySchemaId::from_wire_prefix(input).is_some() {
         return Err(unreadable("bytes that seem to be encoded already"));
     }
+    let (input_bytes, start) = (input.len(), out.len());
     let input = match form {
         EncodingInput::Json => EncoderInput::Json(input),
         EncodingInput::Text => {
@@ -267,5 +272,49 @@ pub fn write_confluent_wire_format(
         }
     };
     out.extend_from_slice(&id.to_wire_prefix());
-    encoder.write_body(input, message, out)
+    encoder.write_body(input, message, out)?;
+    check_growth(input_bytes, out.len() - start).map_err(|limit| SchemaMismatch {
+        path: "$".to_owned(),
+        found: format!("a value that grows too much ({limit})"),
+        expected: "fewer values, or smaller types for them".to_owned(),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Writes eight bytes for each byte, as a list of doubles nearly does.
+    #[derive(Debug)]
+    struct Widening;
+
+    impl Encoder for Widening {
+        fn write_body(
+            &self,
+            input: EncoderInput<'_>,
+            _: Option<&str>,
+            out: &mut Vec<u8>,
+        ) -> Result<(), SchemaMismatch> {
+            let EncoderInput::Json(json) = input else {
+                unreachable!()
+            };
+            out.extend(json.repeat(8));
+            Ok(())
+        }
+    }
+
+    #[test]
+    fn only_a_large_value_is_refused_for_its_growth() {
+        let encode = |bytes| {
+            let (id, input) = (RegistrySchemaId(1), vec![b'7'; bytes]);
+            write_confluent_wire_format(id, &Widening, EncodingInput::Json, &input, None, &mut Vec::new())
+        };
+        assert_eq!(encode(2 << 20), Ok(()));
+        assert!(
+            encode(3 << 20)
+                .unwrap_err()
+                .found
+                .contains("the limit of twice its size")
+        );
+    }
 }
