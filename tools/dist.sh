@@ -31,14 +31,15 @@ fetch_programs() {
   PATH=$programs/bin:$PATH
 }
 
-compile() { # compile ARCHITECTURE...
-  local targets=("${@/%/-unknown-linux-musl}")
-  rustup --quiet target add "${targets[@]}"
+compile() { # compile ARCHITECTURE
+  rustup --quiet target add "$1-unknown-linux-musl"
   # librdkafka's makefile reads CC. Let it build only the static C library: Zig's linker refuses the shared one.
   # The time is fixed, at any value, because cargo builds OpenSSL and the other C libraries again when it changes.
+  # Zig links a static program at a fixed address, so position-independent code would only be larger.
   CC=$PWD/tools/dist/cc.sh CXX=$PWD/tools/dist/cc.sh GNUMAKEFLAGS='LIBSUBDIRS=src .DEFAULT_GOAL=librdkafka.a' \
     CARGO_PROFILE_PUBLISHED_STRIP=symbols SOURCE_DATE_EPOCH=1798917038 \
-    cargo zigbuild --profile published --locked --bin tailpost --features $features "${targets[@]/#/--target=}"
+    cargo-zigbuild rustc --profile published --locked --bin tailpost --features $features --target "$1-unknown-linux-musl" \
+    -- -C relocation-model=static
 }
 
 binary() { echo "$target/$1-unknown-linux-musl/published/tailpost"; }
@@ -115,7 +116,7 @@ make_image() { # make_image ARCHITECTURE ROOT
 }
 
 fetch_programs
-compile "$@"
+for arch; do compile "$arch"; done
 rm -rf "$out" "$work"
 mkdir -p "$out" "$work"
 for arch; do
