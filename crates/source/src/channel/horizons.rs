@@ -11,7 +11,7 @@ use tailpost_core::batch::LogBatch;
 use tailpost_core::position::{Checkpoint, HighestKeys, Horizon, Horizons, LogCoordinates};
 use tailpost_core::skip::SkipCounts;
 
-/// A report's time lies up to two seconds back, so only the second report after a row is certainly later than that row.
+/// Only the second report after a row covers that row's key.
 const REPORTS_AFTER_ROWS: u8 = 2;
 
 /// One report of the server.
@@ -41,6 +41,8 @@ pub struct HorizonWatch(Arc<Mutex<WatchState>>);
 #[derive(Debug)]
 struct WatchState {
     wanted_reports: u8,
+    /// The commit time of the last event. A running statement dates a report back, so reports go on until one is later.
+    last_commit_us: i64,
     /// The report whose transactions have not all ended, with the keys that were given out before it.
     waiting: Option<(OpenTransactions, HighestKeys)>,
     /// The newest horizon, until the stream takes it.
@@ -57,6 +59,7 @@ impl HorizonWatch {
     pub fn new(horizons: Arc<Horizons>) -> Self {
         Self(Arc::new(Mutex::new(WatchState {
             wanted_reports: REPORTS_AFTER_ROWS,
+            last_commit_us: i64::MIN,
             waiting: None,
             found: None,
             keys_at_last_report: horizons.keys.clone(),
@@ -82,7 +85,8 @@ impl HorizonWatch {
             .waiting
             .take_if(|(earlier, _)| earlier.names.is_disjoint(&open.names));
         if state.waiting.is_none() && state.wanted_reports > 0 {
-            state.wanted_reports -= 1;
+            let is_too_early = open.epoch_seconds.saturating_mul(1_000_000) <= state.last_commit_us;
+            state.wanted_reports = (state.wanted_reports - 1).max(is_too_early.into());
             if open.names.is_empty() {
                 ended = Some((open, keys));
             } else {
@@ -146,8 +150,8 @@ impl HorizonRecorder {
             batch.end.history.horizons = Some(Arc::clone(&state.horizons));
             return;
         }
-        if !batch.events.is_empty() {
-            state.wanted_reports = REPORTS_AFTER_ROWS;
+        if let Some(last) = batch.events.last() {
+            (state.wanted_reports, state.last_commit_us) = (REPORTS_AFTER_ROWS, last.commit_time_us);
         }
         if rows.oldest_us.is_some() || !rows.keys.is_empty() {
             note_rows_of_log(Arc::make_mut(&mut state.horizons), rows, self.place);
@@ -249,6 +253,16 @@ mod tests {
         assert!(recorder.batch_for_new_horizon().is_none());
         report(&recorder, 4, &[]);
         assert!(!recorder.watch.wants_report());
+    }
+
+    #[test]
+    fn reports_go_on_until_one_is_later_than_the_last_event() {
+        let recorder = HorizonRecorder::new(&position(0), None);
+        recorder.watch.lock_state().last_commit_us = 5_000_000;
+        for (now, wants_more) in [(3, true), (3, true), (5, true), (6, false)] {
+            report(&recorder, now, &[]);
+            assert_eq!(recorder.watch.wants_report(), wants_more, "{now}");
+        }
     }
 
     #[test]
