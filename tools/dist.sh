@@ -104,7 +104,8 @@ make_image() { # make_image ARCHITECTURE ROOT
   mkdir -p "$folder/usr/share/doc/tailpost"
   gzip -9 --no-name <"$2/usr/share/doc/tailpost/copyright" >"$folder/usr/share/doc/tailpost/copyright.gz"
   # Mozilla's root certificates, and not those of this machine, which may trust private authorities.
-  install -D -m 644 "$(python -m certifi)" "$folder/etc/ssl/certs/ca-certificates.crt"
+  mkdir -p "$folder/etc/ssl/certs"
+  sed -n '/^-----BEGIN/,/^-----END/p' "$(python -m certifi)" >"$folder/etc/ssl/certs/ca-certificates.crt"
   mkdir -p "$folder"/{etc/tailpost,var/lib/tailpost} "$work/image"
   mkdir -m 1777 "$folder/tmp"
   echo 'tailpost:x:10001:10001::/var/lib/tailpost:/sbin/nologin' >"$folder/etc/passwd"
