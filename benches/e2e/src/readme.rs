@@ -18,7 +18,12 @@ const HEADLINES: [(&str, u64, &str); 6] = [
 /// Returns `readme` with a new table in place of its old one.
 pub fn fill(readme: &str, results: &Results) -> String {
     let is_table = |paragraph: &str| paragraph.starts_with(&format!("| {HEADING} |"));
-    let new = table(&format!("{HEADING} | {}", SIDES.join(" | ")), 1, &lines(results));
+    let lines = lines(results);
+    // The first groups of a run have none of these rows, and a later group must still find the table.
+    if lines.is_empty() {
+        return readme.to_owned();
+    }
+    let new = table(&format!("{HEADING} | {}", SIDES.join(" | ")), 1, &lines);
     let paragraphs = readme.split("\n\n").map(|old| if is_table(old) { &new } else { old });
     Vec::from_iter(paragraphs).join("\n\n")
 }
@@ -82,6 +87,12 @@ mod tests {
         let readme = include_str!("../../../README.md");
         assert!(readme.contains(HEADING));
         assert!(fill(readme, &saved()) == readme, "run `tailpost-bench page benches`");
+    }
+
+    #[test]
+    fn results_without_a_peer_leave_the_table_in_place() {
+        let readme = include_str!("../../../README.md");
+        assert!(fill(readme, &Results::default()) == readme);
     }
 
     #[test]
