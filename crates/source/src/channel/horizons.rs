@@ -25,6 +25,12 @@ pub struct OpenTransactions {
     pub names: HashSet<String>,
 }
 
+impl OpenTransactions {
+    fn time_us(&self) -> i64 {
+        self.epoch_seconds.saturating_mul(1_000_000)
+    }
+}
+
 /// The facts about the outbox rows of one batch. Times are the values of the time columns, in microseconds since 1970.
 #[derive(Debug, Default)]
 pub(crate) struct ObservedRows {
@@ -85,7 +91,7 @@ impl HorizonWatch {
             .waiting
             .take_if(|(earlier, _)| earlier.names.is_disjoint(&open.names));
         if state.waiting.is_none() && state.wanted_reports > 0 {
-            let is_too_early = open.epoch_seconds.saturating_mul(1_000_000) <= state.last_commit_us;
+            let is_too_early = open.time_us() <= state.last_commit_us;
             state.wanted_reports = (state.wanted_reports - 1).max(is_too_early.into());
             if open.names.is_empty() {
                 ended = Some((open, keys));
@@ -96,7 +102,7 @@ impl HorizonWatch {
         if let Some((ended, keys)) = ended {
             state.found = Some(Horizon {
                 log_end,
-                time_us: ended.epoch_seconds.saturating_mul(1_000_000),
+                time_us: ended.time_us(),
                 xid: ended.xid,
                 keys,
             });
