@@ -207,6 +207,10 @@ impl ConfigReader<'_> {
         field: &ConfigField<'_>,
         words: &[(&'static str, T)],
     ) -> ReadResult<T> {
+        if !matches!(field.node.value, NodeValue::Text(_)) {
+            let expected = join_with_or(words.iter().map(|(word, _)| format!("`{word}`")).collect());
+            return Err(self.report_wrong_type(field, &expected));
+        }
         let text = self.read_text(field)?;
         match words.iter().find(|(word, _)| *word == text.value) {
             Some((_, meaning)) => Ok(meaning.clone()),

@@ -348,6 +348,10 @@ fn ineffective_or_invalid_outbox_processor_keys_are_refused() {
         ("envelope_fields: {a: ''}\nraw_payload: true", "envelope_fields.a: "),
         ("payload_as: json\nraw_payload: true", "payload_as: "),
         ("on_missing: halt", "on_missing: "),
+        (
+            "on_missing: true",
+            "on_missing: expected `skip` or `reject`, found true",
+        ),
         ("on_null: drop", "on_null: "),
         ("json_as: raw", "json_as: expected `value`, `text` or `compact`"),
         ("key_as: avro", "key_as: "),
