@@ -116,6 +116,34 @@ fn a_rename_without_a_list_halts_and_the_list_sends_the_backlog(db: Db) {
     assert!(relay.letters("dead.sqlite").is_empty());
 }
 
+over_each!(a_column_of_a_header_that_is_renamed_during_a_stop_halts_every_start: postgres, mysql, #[ignore] mariadb);
+fn a_column_of_a_header_that_is_renamed_during_a_stop_halts_every_start(db: Db) {
+    let bed = kept_rows::bed(db);
+    let mut app = bed.app();
+    app.run("ALTER TABLE events ADD COLUMN zone varchar(9) DEFAULT 'eu'");
+    let file = |from: &str| {
+        let headers = format!("additional_headers: {{zone: {{from: {from}}}}}, raw_payload");
+        with_columns(&bed, "", "").edit("raw_payload", &headers)
+    };
+    let mut relay = bed.relay(&file("zone"));
+    relay.run_once();
+    app.run("ALTER TABLE events RENAME COLUMN zone TO region");
+    insert(&mut app, 0..3);
+    let told = ["has no column `zone`", "[OTHER, zone]"];
+    for _ in 0..2 {
+        relay.checked(1, &told);
+        let ended = relay.command(&["run"], &["--once", "--http", "off"]);
+        assert!(ended.code != 0 && format!("{ended:?}").contains(told[0]), "{ended:?}");
+    }
+    relay.rewrite(&file("[region, zone]"));
+    relay.run_once();
+    let records = assert_complete(&bed, 3);
+    assert_eq!(
+        Vec::from_iter(records.iter().map(|record| record.header("zone"))),
+        [Some("eu"); 3]
+    );
+}
+
 over_each!(a_missing_column_stops_a_backfill_and_both_replays: postgres, mysql, #[ignore] mariadb);
 fn a_missing_column_stops_a_backfill_and_both_replays(db: Db) {
     let bed = kept_rows::bed(db);

@@ -212,6 +212,10 @@ impl OutboxFields {
 }
 
 impl OutboxTable<'_> {
+    pub(super) fn full_name(&self) -> String {
+        format!("{}.{}", self.schema, self.name)
+    }
+
     pub(super) fn build_column_problem(&self, severity: Severity, text: impl Into<Diagnosis>) -> ColumnProblem {
         ColumnProblem {
             text: diagnosis!("outbox `{}.{}` {}", self.schema, self.name, text.into()),

@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use tailpost_core::event::SelectedAs;
+use tailpost_core::position::CompanionColumns;
 use tailpost_core::report::{Diagnosis, diagnosis};
 
 use super::referenced::{FieldPurpose, ReferencedField};
@@ -37,7 +38,11 @@ struct RuleProcessor {
 #[derive(Debug, Default)]
 pub(super) struct SeenTables {
     /// By schema and name.
-    tables: BTreeMap<(String, String), SeenTable>,
+    pub(super) tables: BTreeMap<(String, String), SeenTable>,
+    /// It only shows renames. A column that a table merely lacks is judged as at a first start.
+    pub(super) of_earlier_runs: CompanionColumns,
+    /// `None` after a change of `tables` or `of_earlier_runs`.
+    pub(super) for_checkpoint: Option<Arc<CompanionColumns>>,
     /// The columns that the log lacked when the source last looked, by schema and name.
     unlogged: BTreeMap<(String, String), Vec<String>>,
     /// Whether a source has noted all selected tables.
@@ -45,16 +50,21 @@ pub(super) struct SeenTables {
 }
 
 #[derive(Debug, Default)]
-struct SeenTable {
+pub(super) struct SeenTable {
     /// Each expected column that the table has had, with all columns that it had at the same time.
-    companions: BTreeMap<String, BTreeSet<String>>,
+    pub(super) companions: BTreeMap<String, BTreeSet<String>>,
     unlogged: BTreeSet<String>,
 }
 
-impl SeenTable {
+impl SeenTables {
+    fn find_table(&self, table: OutboxTable<'_>) -> Option<&SeenTable> {
+        self.tables.get(&(table.schema.to_owned(), table.name.to_owned()))
+    }
+
     /// A column that the table never had together with `name`; `None` also if it never had `name`.
     fn find_column_in_place_of<'t>(&self, name: &str, table: OutboxTable<'t>) -> Option<&'t String> {
-        let companions = self.companions.get(name)?;
+        let of_this_run = self.find_table(table).and_then(|own| own.companions.get(name));
+        let companions = of_this_run.or_else(|| self.of_earlier_runs.get(&table.full_name())?.get(name))?;
         let mut columns = table.columns.iter();
         columns.find(|column| !table.unlogged.contains(column) && !companions.contains(*column))
     }
@@ -132,7 +142,12 @@ impl RuleColumns {
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, SeenTables> {
+    pub(super) fn expected_columns(&self) -> impl Iterator<Item = &str> {
+        let columns = self.processors.iter().flat_map(|rules| &rules.columns);
+        columns.map(String::as_str)
+    }
+
+    pub(super) fn lock(&self) -> MutexGuard<'_, SeenTables> {
         self.seen.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -155,8 +170,8 @@ impl RuleColumns {
             return None;
         }
         let seen = self.lock();
-        let own = seen.tables.get(&(table.schema.to_owned(), table.name.to_owned()));
-        let other_column = own.and_then(|own| own.find_column_in_place_of(name, table));
+        let own = seen.find_table(table);
+        let other_column = seen.find_column_in_place_of(name, table);
         // A column that was only added or dropped, or that the log lacks, leaves no value under another name.
         let is_added_or_dropped = other_column.is_none() && own.is_some_and(|own| own.companions.contains_key(name));
         if rules.is_mask && (is_added_or_dropped || own.is_some_and(|own| rules.finds(name, &own.unlogged))) {
@@ -208,9 +223,15 @@ impl OutboxFields {
 
     /// Takes note of all tables that the source selects, before their problems are asked for.
     pub fn note_selected_tables<'t>(&self, tables: impl Iterator<Item = (OutboxTable<'t>, SelectedAs)>) {
-        let mut unlogged = BTreeMap::new();
+        let (mut unlogged, mut renamed) = (BTreeMap::new(), CompanionColumns::new());
         for (table, selection) in tables {
             self.note_columns(table, selection);
+            // A dropped column is forgotten, or a column that is added later would pass for its new name.
+            let seen = self.rules.lock();
+            if let Some(mut earlier) = seen.of_earlier_runs.get(&table.full_name()).cloned() {
+                earlier.retain(|name, _| seen.find_column_in_place_of(name, table).is_some());
+                renamed.insert(table.full_name(), earlier);
+            }
             if !table.unlogged.is_empty() {
                 unlogged.insert(
                     (table.schema.to_owned(), table.name.to_owned()),
@@ -220,6 +241,7 @@ impl OutboxFields {
         }
         let mut seen = self.rules.lock();
         (seen.unlogged, seen.is_complete) = (unlogged, true);
+        (seen.of_earlier_runs, seen.for_checkpoint) = (renamed, None);
     }
 
     /// The columns of a table that its events in the log do not show.
@@ -233,9 +255,7 @@ impl OutboxFields {
 
     /// Whether the table has had the field's column at another time, and has another column in its place.
     pub(super) fn is_renamed(&self, field: &ReferencedField, table: OutboxTable<'_>) -> bool {
-        let seen = self.rules.lock();
-        let own = seen.tables.get(&(table.schema.to_owned(), table.name.to_owned()));
-        own.is_some_and(|own| own.find_column_in_place_of(&field.name, table).is_some())
+        self.rules.lock().find_column_in_place_of(&field.name, table).is_some()
     }
 
     pub(super) fn note_columns(&self, table: OutboxTable<'_>, selection: SelectedAs) {
@@ -258,6 +278,7 @@ impl OutboxFields {
             ProcessorFields::unpacked_fields,
         );
         let mut seen = self.rules.lock();
+        seen.for_checkpoint = None;
         let own = seen
             .tables
             .entry((table.schema.to_owned(), table.name.to_owned()))

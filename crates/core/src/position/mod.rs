@@ -40,8 +40,8 @@ pub use mysql::{
 pub use parts::{InRowPosition, RowMessagePosition};
 pub use postgres::{Lsn, Partial, PostgresEventPosition, PostgresPosition};
 pub use reader_identity::{
-    CreatedSlots, GapHistory, OutboxFacts, PipelineFileFacts, PublicationRevision, ReaderIdentity, RecoveryFlag,
-    RecoveryFlagUsage, RetentionFacts, SelectionFacts, SlotIdentity, UnprefixedIdOutbox,
+    CompanionColumns, CreatedSlots, GapHistory, OutboxFacts, PipelineFileFacts, PublicationRevision, ReaderIdentity,
+    RecoveryFlag, RecoveryFlagUsage, RetentionFacts, SelectionFacts, SlotIdentity, UnprefixedIdOutbox,
 };
 pub use selections::SelectionHistory;
 use serde::{Deserialize, Serialize};

@@ -103,7 +103,12 @@ pub struct OutboxFacts {
     pub renamed_outboxes: BTreeMap<String, String>,
     /// For each renamed outbox with skipped rows, a time soon after the last such row, in microseconds since 1970.
     pub skipped_until_us: BTreeMap<String, i64>,
+    pub companion_columns: Arc<CompanionColumns>,
 }
+
+/// For each `schema.table`, and each column of it that a mask, a filter or an additional header reads: all columns that
+/// the table has had beside that one. If it is gone and an unknown column is there, it was renamed.
+pub type CompanionColumns = BTreeMap<String, BTreeMap<String, BTreeSet<String>>>;
 
 /// Checkpoints have the fields of all groups in one object. The order must stay, because the file of sequence numbers
 /// recognises its checkpoint by this text.
@@ -145,6 +150,7 @@ impl Serialize for ReaderIdentity {
         serialize_if_set(&mut map, "outbox_ids", &outboxes.outbox_ids)?;
         serialize_if_set(&mut map, "renamed_outboxes", &outboxes.renamed_outboxes)?;
         serialize_if_set(&mut map, "skipped_until_us", &outboxes.skipped_until_us)?;
+        serialize_if_set(&mut map, "companion_columns", &outboxes.companion_columns)?;
         map.end()
     }
 }
@@ -374,7 +380,7 @@ mod tests {
             r#""selections":[{"since_us":5,"scope":{}}],"kept_log":{"since_us":6,"keep_seconds":7},"#,
             r#""uncleaned":{"since_us":8,"keep_seconds":9},"created_slots":{"main":true,"replay":false},"#,
             r#""publication_changed_us":10,"outbox_ids":[11],"renamed_outboxes":{"b":"a"},"#,
-            r#""skipped_until_us":{"b":12}}"#
+            r#""skipped_until_us":{"b":12},"companion_columns":{"t":{"a":["a","b"]}}}"#
         );
         for (stored, written) in [(empty, empty), (full, full), (r#"{"of_a_later_version":1}"#, empty)] {
             let read: ReaderIdentity = serde_json::from_str(stored).unwrap();

@@ -489,6 +489,44 @@ fn a_row_from_before_a_rename_halts_with_a_remedy_that_keeps_its_value() {
 }
 
 #[test]
+fn a_restart_hides_no_rename_and_takes_no_dropped_column_for_one() {
+    let header = outbox("additional_headers: {h: zone}");
+    for (processors, runs, expected) in [
+        (
+            &header,
+            &["payload zone", "payload region"][..],
+            "halts no column `zone`",
+        ),
+        (
+            &header,
+            &["payload zone", "payload region", "payload region"],
+            "halts no column `zone`",
+        ),
+        (&header, &["payload region"], "sent"),
+        (&header, &["payload zone region", "payload region"], "sent"),
+        (&header, &["payload zone", "payload", "payload region"], "sent"),
+        (
+            &mask("zone", ""),
+            &["payload zone", "payload region"],
+            "halts no column `zone`",
+        ),
+        (&mask("zone", ""), &["payload region"], "sent"),
+    ] {
+        let mut last: Option<Pipeline> = None;
+        for columns in runs {
+            let next = pipeline(MANY_TABLES, processors);
+            if let Some(last) = last {
+                let saved = last.source.outbox_fields().companion_columns();
+                next.source.outbox_fields().restore_companion_columns(&saved);
+            }
+            let catalog = [("outbox", *columns), ("other", "payload zone")];
+            last = Some(with_catalog(next, SelectedAs::Outbox, &catalog));
+        }
+        assert_outcome(&last.unwrap(), row("payload=1 region=eu"), expected);
+    }
+}
+
+#[test]
 fn a_mask_finds_other_spellings_and_refuses_a_value_that_it_misses() {
     for (rules, payload, expected) in [
         (

@@ -290,6 +290,14 @@ impl PipelineIdentity {
     }
 
     pub async fn position_or_earlier_run_traces(&self, from: Option<Checkpoint>) -> PositionOrTraces {
+        if let Some((saved, context)) = from
+            .as_ref()
+            .and_then(Checkpoint::reader_identity)
+            .zip(self.role.context())
+        {
+            let fields = context.traces.pipeline.source.outbox_fields();
+            fields.restore_companion_columns(&saved.outboxes.companion_columns);
+        }
         let traces = match (&from, self.role.context()) {
             (None, Some(context)) => Box::pin(context.traces.find_earlier_runs()).await,
             _ => FoundTraces::default(),

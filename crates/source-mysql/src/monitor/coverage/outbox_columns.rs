@@ -25,9 +25,6 @@ pub(super) fn compare_captured_tables(
     fields: &OutboxFields,
     name_case: NameCase,
 ) -> Vec<ColumnProblem> {
-    if !fields.needs_columns_of_captured_tables() {
-        return Vec::new();
-    }
     let names = |rows: &CatalogRows| Vec::from_iter(rows.iter().filter_map(|row| row.first()?.clone()));
     let tables = Vec::from_iter(tables.iter().map(|(table, rows)| (table, names(rows))));
     let described = tables
