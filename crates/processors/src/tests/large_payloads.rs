@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use tailpost_config::syntax::path::PathStep;
 
 use super::sample::{failed, published};
-use super::wrong_records::{KAFKA, ONE_TABLE, load, row};
+use super::yaml_pipelines::{KAFKA, ONE_TABLE, load, row};
 use crate::error::ProcessErrorKind;
 use crate::{ProcessError, ProcessOutcome, ProcessorChain};
 

@@ -7,7 +7,7 @@ use tailpost_core::dead_letter::{DeadLetter, StoredEvent, dead_letter_headers};
 use tailpost_core::delivery::{DeliveryError, DeliveryErrorKind, RecordFault};
 
 use super::sample::{self, message};
-use super::wrong_records::{KAFKA, MESSAGES, ONE_TABLE, load, row};
+use super::yaml_pipelines::{KAFKA, MESSAGES, ONE_TABLE, load, row};
 use crate::{DeadLetterBuilder, DeadLetterError, ProcessorChain, resolve_stored_target, restore_for_replay};
 
 const MASK: &str = "{type: mask, rules: [{path: payload.email, action: hash, key: 0123456789abcdef}, {path: aggregate_id, action: remove}, \

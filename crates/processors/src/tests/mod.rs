@@ -2,8 +2,10 @@
 
 mod large_payloads;
 mod masked_dead_letters;
+mod masks_and_filters;
 pub(super) mod sample;
 mod wrong_records;
+mod yaml_pipelines;
 
 use sample::*;
 use tailpost_config::pipeline::{ErrorPolicies, ErrorPolicy, OnUpdate};
