@@ -208,7 +208,7 @@ impl ConfigReader<'_> {
         words: &[(&'static str, T)],
     ) -> ReadResult<T> {
         if !matches!(field.node.value, NodeValue::Text(_)) {
-            let expected = join_with_or(words.iter().map(|(word, _)| format!("`{word}`")).collect());
+            let expected = list_keywords(words.iter().map(|(word, _)| *word));
             return Err(self.report_wrong_type(field, &expected));
         }
         let text = self.read_text(field)?;
@@ -225,7 +225,7 @@ impl ConfigReader<'_> {
         text: &ExpandedText,
         words: impl Iterator<Item = &'w str> + Clone,
     ) -> ViolationReported {
-        let expected = join_with_or(words.clone().map(|word| format!("`{word}`")).collect());
+        let expected = list_keywords(words.clone());
         let suggestion = if text.expanded {
             None
         } else {
@@ -283,4 +283,8 @@ impl ConfigReader<'_> {
             self.add_warning(field, PORT_AS_HOST);
         }
     }
+}
+
+fn list_keywords<'w>(words: impl Iterator<Item = &'w str>) -> String {
+    join_with_or(words.map(|word| format!("`{word}`")).collect())
 }
