@@ -7,7 +7,7 @@ use tailpost_core::position::CompanionColumns;
 use super::OutboxFields;
 use super::rule_columns::SeenTables;
 
-/// A checkpoint must stay small.
+/// The limit on column names in a checkpoint, which must stay small.
 const MAX_NAMES: usize = 500;
 
 impl SeenTables {
@@ -27,7 +27,7 @@ impl SeenTables {
 }
 
 impl OutboxFields {
-    /// Takes over what a checkpoint knows about the columns that the pipeline file still names.
+    /// Restores the column names that a checkpoint has saved. Skips the columns that the pipeline file no longer reads.
     pub fn restore_companion_columns(&self, saved: &CompanionColumns) {
         let mut named = self.field_names();
         named.extend(self.rules.expected_columns());
@@ -39,7 +39,7 @@ impl OutboxFields {
         (seen.of_earlier_runs, seen.for_checkpoint) = (saved, None);
     }
 
-    /// What a checkpoint must keep for [`Self::restore_companion_columns`].
+    /// Returns the column names to save in the checkpoint, so that the next run can notice a renamed column.
     pub fn companion_columns(&self) -> Arc<CompanionColumns> {
         let mut seen = self.rules.lock();
         let known = seen.for_checkpoint.take();

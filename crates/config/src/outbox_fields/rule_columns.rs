@@ -39,9 +39,9 @@ struct RuleProcessor {
 pub(super) struct SeenTables {
     /// By schema and name.
     pub(super) tables: BTreeMap<(String, String), SeenTable>,
-    /// It only shows renames. A column that a table merely lacks is judged as at a first start.
+    /// The column names from the checkpoint. They serve to detect a rename, and never excuse a missing column.
     pub(super) of_earlier_runs: CompanionColumns,
-    /// `None` after a change of `tables` or `of_earlier_runs`.
+    /// The cached result of `companion_columns`; `None` after a change of `tables` or `of_earlier_runs`.
     pub(super) for_checkpoint: Option<Arc<CompanionColumns>>,
     /// The columns that the log lacked when the source last looked, by schema and name.
     unlogged: BTreeMap<(String, String), Vec<String>>,
@@ -226,7 +226,7 @@ impl OutboxFields {
         let (mut unlogged, mut renamed) = (BTreeMap::new(), CompanionColumns::new());
         for (table, selection) in tables {
             self.note_columns(table, selection);
-            // A dropped column is forgotten, or a column that is added later would pass for its new name.
+            // Forget a dropped column. Otherwise a column that is added later would look like its new name.
             let seen = self.rules.lock();
             if let Some(mut earlier) = seen.of_earlier_runs.get(&table.full_name()).cloned() {
                 earlier.retain(|name, _| seen.find_column_in_place_of(name, table).is_some());

@@ -106,8 +106,10 @@ pub struct OutboxFacts {
     pub companion_columns: Arc<CompanionColumns>,
 }
 
-/// For each `schema.table`, and each column of it that a mask, a filter or an additional header reads: all columns that
-/// the table has had beside that one. If it is gone and an unknown column is there, it was renamed.
+/// Maps `schema.table`, and then a column that a mask, a filter or an additional header reads, to the column's companions.
+///
+/// The companions are all columns that the table has had at the same time as that column. The column counts as renamed if
+/// the table lacks it, and has a column that is no companion.
 pub type CompanionColumns = BTreeMap<String, BTreeMap<String, BTreeSet<String>>>;
 
 /// Checkpoints have the fields of all groups in one object. The order must stay, because the file of sequence numbers
