@@ -76,9 +76,13 @@ impl Transport {
     }
 
     /// Pauses so that data accumulates in the socket during a backlog. This speeds up the server: waking us for each
-    /// message costs it more than sending the message. Cancel safe.
-    pub async fn pause_to_batch_reads(&mut self) -> io::Result<()> {
+    /// message costs it more than sending the message.
+    ///
+    /// Cancel safe. It pauses only if `may_pause` is set, and clears it. Otherwise a caller that is often interrupted would
+    /// begin the pause again and again, and never read.
+    pub async fn pause_to_batch_reads(&mut self, may_pause: &mut bool) -> io::Result<()> {
         match self {
+            _ if !std::mem::take(may_pause) => Ok(()),
             Self::Tcp(_) | Self::Tls(_) => {
                 sleep(READ_DELAY).await;
                 Ok(())
@@ -186,6 +190,16 @@ mod tests {
         let is_local = |own: &str, peer: &str| is_one_machine(own.parse().unwrap(), peer.parse().unwrap());
         assert!(is_local("127.0.0.1", "127.0.0.2") && is_local("::1", "::1") && is_local("10.0.0.1", "10.0.0.1"));
         assert!(!is_local("10.0.0.1", "10.0.0.2") && !is_local("fd00::1", "fd00::2"));
+    }
+
+    #[tokio::test]
+    async fn an_interrupted_pause_does_not_begin_again() {
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let mut transport = Transport::Tcp(TcpStream::connect(listener.local_addr().unwrap()).await.unwrap());
+        let (mut may_pause, mut context) = (true, std::task::Context::from_waker(std::task::Waker::noop()));
+        let mut begin_pause = || std::pin::pin!(transport.pause_to_batch_reads(&mut may_pause)).poll(&mut context);
+        let _interrupted = begin_pause();
+        assert!(begin_pause().is_ready());
     }
 
     #[tokio::test]

@@ -277,7 +277,7 @@ impl BinlogStream {
                     self.check_not_stalled(&watched, log)?;
                 }
                 () = self.comparison.wait() => {}
-                read = read_from_socket(&mut self.transport, &mut self.buffer, &self.pace, log.batches.batch_bytes_during_backlog()) => {
+                read = read_from_socket(&mut self.transport, &mut self.buffer, &mut self.pace, log.batches.batch_bytes_during_backlog()) => {
                     self.heard = Instant::now();
                     self.pace.record_socket_read(read?, self.buffer.len() == self.buffer.capacity(), self.heard);
                 }
@@ -539,7 +539,7 @@ enum BinlogSendOutcome {
 async fn read_from_socket(
     transport: &mut Transport,
     buffer: &mut BytesMut,
-    pace: &ReadRateMeter,
+    pace: &mut ReadRateMeter,
     busy_chunk: usize,
 ) -> Result<usize, MysqlError> {
     let reading = |source| {
@@ -548,9 +548,8 @@ async fn read_from_socket(
             source,
         })
     };
-    if pace.should_delay_read() {
-        transport.pause_to_batch_reads().await.map_err(reading)?;
-    }
+    let pause = transport.pause_to_batch_reads(&mut pace.should_delay_read);
+    pause.await.map_err(reading)?;
     let missing = payload_len(buffer)
         .map_or(0, |length| (HEADER_BYTES + length).saturating_sub(buffer.len()))
         .min(WHOLE_PACKET);

@@ -19,7 +19,9 @@ const PACE_WINDOW: Duration = Duration::from_millis(4);
 #[derive(Debug)]
 pub(crate) struct ReadRateMeter {
     last_read: usize,
-    filled: bool,
+    /// Whether to let data accumulate in the socket before the next read. This is not needed if the last read filled
+    /// the buffer, because data is already waiting.
+    pub(crate) should_delay_read: bool,
     since: Instant,
     bytes: usize,
     is_high: bool,
@@ -29,7 +31,7 @@ impl ReadRateMeter {
     pub(crate) fn new(now: Instant) -> Self {
         Self {
             last_read: 0,
-            filled: false,
+            should_delay_read: false,
             since: now,
             bytes: 0,
             is_high: false,
@@ -39,7 +41,6 @@ impl ReadRateMeter {
     /// Records one read from the socket. `filled` means that the read filled the buffer.
     pub(crate) fn record_socket_read(&mut self, bytes: usize, filled: bool, now: Instant) {
         self.last_read = bytes;
-        self.filled = filled;
         self.bytes = self.bytes.saturating_add(bytes);
         let elapsed = now.saturating_duration_since(self.since);
         if elapsed >= PACE_WINDOW {
@@ -47,17 +48,12 @@ impl ReadRateMeter {
             self.is_high = self.bytes >= BACKLOG_PACE && elapsed < 2 * PACE_WINDOW;
             (self.since, self.bytes) = (now, 0);
         }
+        self.should_delay_read = self.needs_larger_buffer() && !filled;
     }
 
     /// Whether the data rate was high throughout the last measuring window.
     pub(crate) fn is_rate_high(&self) -> bool {
         self.is_high
-    }
-
-    /// Whether to let data accumulate in the socket before the next read. This is not needed if the last read filled
-    /// the buffer, because data is already waiting.
-    pub(crate) fn should_delay_read(&self) -> bool {
-        self.needs_larger_buffer() && !self.filled
     }
 
     /// Whether the server sends enough data to justify a larger read buffer.
@@ -84,10 +80,10 @@ mod tests {
         pace.record_socket_read(BACKLOG_READ, false, after(201_000));
         assert!(pace.needs_larger_buffer(), "one read that found much");
         assert!(!pace.is_rate_high(), "a single one");
-        assert!(pace.should_delay_read());
+        assert!(pace.should_delay_read);
         pace.record_socket_read(BACKLOG_READ, true, after(202_000));
         assert!(
-            pace.needs_larger_buffer() && !pace.should_delay_read(),
+            pace.needs_larger_buffer() && !pace.should_delay_read,
             "more is there already"
         );
     }

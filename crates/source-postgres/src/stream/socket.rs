@@ -42,8 +42,8 @@ pub(crate) struct ReplicationSocket {
     /// Bytes that were received but not parsed yet.
     pub(crate) buffer: BytesMut,
     last_read: usize,
-    /// Whether the last read filled the buffer. More data is then waiting, so the next read does not pause first.
-    filled: bool,
+    /// Whether the next read may pause first. It may not if the last read filled the buffer, because more data is then waiting.
+    may_pause: bool,
     heard: Instant,
     out: BytesMut,
 }
@@ -62,7 +62,7 @@ impl ReplicationSocket {
             pid,
             buffer,
             last_read: 0,
-            filled: false,
+            may_pause: true,
             heard: Instant::now(),
             out: BytesMut::with_capacity(64),
         }
@@ -83,8 +83,9 @@ impl ReplicationSocket {
     pub(crate) async fn read(&mut self, discard: u64, lag: Duration, busy_chunk: usize) -> Result<(), PostgresError> {
         let was_large = self.last_read >= BACKLOG_READ;
         let busy = was_large || lag >= BACKLOG_LAG;
-        if busy && !was_large && !self.filled {
-            self.transport.pause_to_batch_reads().await.map_err(read_failed_error)?;
+        if busy && !was_large {
+            let pause = self.transport.pause_to_batch_reads(&mut self.may_pause);
+            pause.await.map_err(read_failed_error)?;
         }
         let buffer = &mut self.buffer;
         let missing = match peek_frame_tag_and_len(buffer) {
@@ -103,7 +104,7 @@ impl ReplicationSocket {
             Ok(read) => read,
             Err(source) => return Err(read_failed_error(source).into()),
         };
-        self.filled = buffer.len() == buffer.capacity();
+        self.may_pause = buffer.len() < buffer.capacity();
         self.heard = Instant::now();
         Ok(())
     }
