@@ -1,5 +1,7 @@
 //! After a suspicious moment, the pipeline stops before the outbox's next event if the log lacks a row.
 
+use std::thread;
+
 use super::{
     Shape, assert_arrived_in_order, assert_once_halts, create_table_sql, first_copies, hide, inserts, own_bed,
     relay_after_two_events, run_once_with, with_table, write,
@@ -7,6 +9,7 @@ use super::{
 use crate::support::beds::kept_rows;
 use crate::support::db::over_each;
 use crate::support::relay::COMPARE_INTERVAL;
+use crate::support::server::OwnServer;
 use crate::support::{Bed, DEADLINE, Db, EditText, eventually};
 
 fn assert_halt_and_refill(db: Db, shape: Shape) {
@@ -174,6 +177,31 @@ fn no_event_passes_when_an_unlogged_table_comes_back_while_the_tables_are_listed
         run_once_with(&mut relay, "--refill");
     }
     assert_arrived_in_order(&bed, 1..=10);
+}
+
+/// The server logs a transaction before its changes are visible. A missing synchronous standby makes that moment last.
+#[test]
+fn no_event_passes_from_the_transaction_that_brings_its_table_back() {
+    let server = OwnServer::postgres("-c synchronous_standby_names=absent -c synchronous_commit=local");
+    let bed = with_table(Bed::on(Db::Postgres, &server), Shape::Counter);
+    let (mut app, mut admin) = (bed.app(), bed.admin());
+    admin.run(&bed.fill("CREATE PUBLICATION <publication> FOR ALL TABLES"));
+    let mut relay = relay_after_two_events(&bed, "");
+    relay.start_ready();
+    app.run("ALTER TABLE events SET UNLOGGED");
+    write(&bed, 3..=3);
+    relay.wait_not_captured(&["unlogged"]);
+    app.run("SET synchronous_commit = on");
+    let commit =
+        thread::spawn(move || app.run(&format!("ALTER TABLE events SET LOGGED; {}", inserts("events", 4..=4))));
+    eventually(DEADLINE, "a wait for the transaction, or its event", || {
+        relay.count_log("replication waits for a catalog query") > 0 || relay.published() > 0
+    });
+    admin.run("SELECT pg_cancel_backend(pid) FROM pg_stat_activity WHERE wait_event = 'SyncRep'");
+    commit.join().unwrap();
+    relay.wait_halted(&["the log lacks 1 row of `public.events`"]);
+    run_once_with(&mut relay, "--refill");
+    assert_arrived_in_order(&bed, 1..=4);
 }
 
 #[test]

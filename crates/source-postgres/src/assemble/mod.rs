@@ -221,11 +221,11 @@ impl PgoutputAssembler {
         }
     }
 
-    /// Whether the catalog may have changed between the last look at it and the open transaction. The server describes a table
-    /// again after each change that can keep rows out of the log, so that is the time to look.
-    pub(crate) fn is_ahead_of_catalog(&self) -> bool {
-        let open = self.unit.as_ref().filter(|unit| !unit.done).zip(self.catalog_checked);
-        open.is_some_and(|(unit, checked)| unit.commit >= checked)
+    /// The id of the open transaction, if the catalog may have changed between the last look at it and that transaction. The
+    /// server describes a table again after each change that can keep rows out of the log, so that is the time to look.
+    pub(crate) fn xid_ahead_of_catalog(&self) -> Option<u32> {
+        let (unit, checked) = self.unit.as_ref().filter(|unit| !unit.done).zip(self.catalog_checked)?;
+        (unit.commit >= checked).then_some(unit.xid)
     }
 
     pub(crate) fn is_in_transaction(&self) -> bool {
@@ -451,9 +451,9 @@ impl PgoutputAssembler {
             PgoutputMessage::Commit { end_lsn, .. } => self.commit_transaction(end_lsn)?,
             PgoutputMessage::Relation(relation) => {
                 let is_reread = self.unit.as_ref().is_some_and(|unit| unit.done);
-                self.lookup = self
-                    .tables
-                    .register_relation(&relation, is_reread, self.is_ahead_of_catalog());
+                self.lookup =
+                    self.tables
+                        .register_relation(&relation, is_reread, self.xid_ahead_of_catalog().is_some());
             }
             PgoutputMessage::Type { id, schema, name } => self.tables.relations.register_type(id, schema, name),
             PgoutputMessage::Origin { lsn, name } => {

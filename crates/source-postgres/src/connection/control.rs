@@ -17,7 +17,7 @@ use tailpost_core::position::Lsn;
 use tailpost_core::report::{Diagnosis, diagnosis};
 use tailpost_source::progress::lost_answer::{MUTE_AFTER, RequestState, wait_until_answer_is_lost};
 use tokio::task::JoinHandle;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 use tokio_postgres::config::TargetSessionAttrs;
 use tokio_postgres::error::SqlState;
 use tokio_postgres::types::{ToSql, Type};
@@ -325,6 +325,17 @@ impl ControlConnection {
             )
             .await?;
         parse_lsn(first_cell(&rows, ACTION)?, ACTION)
+    }
+
+    /// Waits for the end of a streamed transaction. The server streams it a moment before other sessions can see its changes.
+    pub(crate) async fn wait_until_visible(&self, xid: u32) -> Result<(), PostgresError> {
+        const ACTION: &str = "wait for the end of a transaction";
+        const COMMIT_POLL: Duration = Duration::from_millis(10);
+        let sql = "SELECT EXISTS (SELECT FROM pg_locks WHERE transactionid::text = $1)";
+        while first_cell(&self.query_rows(ACTION, sql, &[&xid.to_string()]).await?, ACTION)? {
+            sleep(COMMIT_POLL).await;
+        }
+        Ok(())
     }
 
     /// Reads the state of the walsender with this `pid`. The process must belong to our own role.

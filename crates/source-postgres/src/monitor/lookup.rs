@@ -50,8 +50,8 @@ pub(crate) type LookupRequests = mpsc::Receiver<LookupRequest>;
 #[derive(Debug)]
 pub(crate) struct LookupRequest {
     lookup: CatalogLookup,
-    /// Whether the monitor must first report the changes of the catalog.
-    pub(super) checks_catalog: bool,
+    /// The monitor must first report the changes of the catalog up to the transaction with this id.
+    pub(super) checks_catalog_for: Option<u32>,
     answer: oneshot::Sender<Result<LookupAnswer, PostgresError>>,
 }
 
@@ -67,14 +67,14 @@ impl CatalogLookupSender {
     pub(crate) async fn request_lookup(
         &self,
         lookup: CatalogLookup,
-        checks_catalog: bool,
+        checks_catalog_for: Option<u32>,
     ) -> Result<LookupAnswer, PostgresError> {
         let (answer, answered) = oneshot::channel();
         if self
             .0
             .send(LookupRequest {
                 lookup,
-                checks_catalog,
+                checks_catalog_for,
                 answer,
             })
             .await

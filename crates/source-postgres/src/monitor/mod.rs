@@ -72,6 +72,8 @@ pub(crate) struct PostgresObservation {
     pub(crate) revision: Option<PublicationRevision>,
     /// The outboxes at that comparison.
     pub(crate) outbox_ids: BTreeSet<u32>,
+    /// Whether the log got no rows of one of them.
+    pub(crate) has_outbox_outside_log: bool,
     /// The end of the log before that comparison.
     pub(crate) catalog_checked: Lsn,
     /// Counts those comparisons.
@@ -205,7 +207,10 @@ impl PostgresMonitor {
                 }
                 Ok(()) = stream.changed() => self.allow_confirm_unless_sync_standby(&control, observed, &mut warned).await,
                 request = asked.next_lookup_request() => {
-                    let checked = if request.checks_catalog { check_catalog(&control, observed, tables).await } else { Ok(()) };
+                    let checked = match request.checks_catalog_for {
+                        Some(xid) => check_catalog_for(xid, &control, observed, tables).await,
+                        None => Ok(()),
+                    };
                     let answered = match checked {
                         Ok(()) => request.query_and_answer(&control, &self.starter.config.publication).await,
                         Err(error) => Err((request, error)),
@@ -322,12 +327,21 @@ pub(crate) async fn connect_and_query_retained_log(
     result
 }
 
-async fn check_catalog(
+/// Reports the changes of the catalog, including those that the streamed transaction `xid` has made.
+async fn check_catalog_for(
+    xid: u32,
     control: &ControlConnection,
     observed: &watch::Sender<PostgresObservation>,
     tables: &mut TableCoverageWatch<'_>,
 ) -> Result<(), PostgresError> {
-    check_catalog_after(control.query_log_end().await?, control, observed, tables).await
+    let log_end = control.query_log_end().await?;
+    check_catalog_after(log_end, control, observed, tables).await?;
+    // The transaction may bring an outbox back, and its events must not overtake the rows that the log lacks.
+    if tables.has_outbox_outside_log {
+        control.wait_until_visible(xid).await?;
+        check_catalog_after(log_end, control, observed, tables).await?;
+    }
+    Ok(())
 }
 
 /// The stream gets the catalog's moments before it sees the state that follows them.
@@ -341,6 +355,7 @@ async fn check_catalog_after(
     observed.send_modify(|observed| {
         (observed.revision, observed.catalog_checked) = (tables.seen.revision, log_end);
         observed.outbox_ids.clone_from(&tables.outbox_ids);
+        observed.has_outbox_outside_log = tables.has_outbox_outside_log;
         observed.catalog_looks += 1;
     });
     Ok(())

@@ -46,7 +46,7 @@ pub(crate) struct TableCoverageWatch<'a> {
     last_moment: Option<Moment>,
     /// Whether rows may have been kept out of the log since the last horizon.
     may_hide_rows: bool,
-    has_outbox_outside_log: bool,
+    pub(crate) has_outbox_outside_log: bool,
     /// The outboxes at the last comparison.
     pub(crate) outbox_ids: BTreeSet<u32>,
 }

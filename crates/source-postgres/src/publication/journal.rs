@@ -3,19 +3,15 @@
 //! The comment changes in the same transaction as the publication, so a crash cannot separate the two. Only the publication's
 //! owner can write it, while any role can write a logical message: the stream trusts only transactions that are listed here.
 
-use std::time::Duration;
-
 use serde::{Deserialize, Serialize};
 use tailpost_core::position::Lsn;
-use tokio::time::sleep;
 
 use super::catalog::PublicationFacts;
-use crate::connection::control::{ControlConnection, first_cell, quote_identifier, quote_literal};
+use crate::connection::control::{ControlConnection, quote_identifier, quote_literal};
 use crate::error::PostgresError;
 use crate::pgoutput::relation::RelationName;
 
 const LINE_START: &str = "tailpost: ";
-const COMMIT_POLL: Duration = Duration::from_millis(10);
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct AdoptionJournal {
@@ -78,12 +74,7 @@ pub(crate) async fn journal_lists_transaction(
     publication: &str,
     xid: u32,
 ) -> Result<bool, PostgresError> {
-    const ACTION: &str = "wait for the end of a transaction";
-    // The server streams a transaction a moment before other sessions can see its changes.
-    let sql = "SELECT EXISTS (SELECT FROM pg_locks WHERE transactionid::text = $1)";
-    while first_cell(&control.query_rows(ACTION, sql, &[&xid.to_string()]).await?, ACTION)? {
-        sleep(COMMIT_POLL).await;
-    }
+    control.wait_until_visible(xid).await?;
     Ok(AdoptionJournal::read(control, publication)
         .await?
         .transactions

@@ -276,7 +276,10 @@ impl WalStream {
         if let Some(revision) = observed.revision {
             self.assembler.record_publication_revision(revision);
         }
-        if let Some(checked) = &mut self.assembler.catalog_checked {
+        // An outbox that seems to be outside the log may have come back in a transaction that is logged, but not yet visible.
+        if let Some(checked) = &mut self.assembler.catalog_checked
+            && !observed.has_outbox_outside_log
+        {
             *checked = observed.catalog_checked.max(*checked);
         }
         if mem::replace(&mut self.catalog_looks, observed.catalog_looks) != observed.catalog_looks {
@@ -308,7 +311,7 @@ impl WalStream {
     ) -> Result<ControlFlow<WalStreamEnd>, PostgresError> {
         let asking = self
             .lookups
-            .request_lookup(lookup, self.assembler.is_ahead_of_catalog());
+            .request_lookup(lookup, self.assembler.xid_ahead_of_catalog());
         tokio::pin!(asking);
         let long = sleep(LONG_QUESTION);
         tokio::pin!(long);
