@@ -23,6 +23,8 @@ mod preflight;
 pub(crate) mod queries;
 mod restore;
 mod rounds;
+#[cfg(test)]
+mod tests;
 
 use std::collections::BTreeMap;
 use std::future::pending;

@@ -371,20 +371,22 @@ impl Comparison {
             self.send_question(Asked::Rows(name), Question::Rows(question));
             return false;
         }
-        outbox.compared_at = now;
+        // A table that the listing shows outside the log may have come back since.
+        let known_at = if is_outside_log { self.schedule.listed_at } else { now };
+        outbox.compared_at = known_at;
         if outbox.is_too_large {
             outbox.stop_comparing_old_rows(share / 2);
         }
         if outbox.halts() || is_outside_log && (outbox.listed.is_some() || outbox.facts.evidence.is_some()) {
             self.unjudged.remove(&name);
         } else {
-            self.judge_without_rows(&name);
+            self.judge_without_rows(&name, known_at);
         }
         true
     }
 
-    /// An outbox that cannot be compared halts only on evidence.
-    fn judge_without_rows(&mut self, name: &Arc<str>) {
+    /// An outbox that cannot be compared halts only on evidence. This answers the doubts before `known_at`.
+    fn judge_without_rows(&mut self, name: &Arc<str>, known_at: Tick) {
         let doubt = self.outboxes.common().doubt.clone();
         let outbox = self.outboxes.change(name, self.clock);
         let gets_backfill =
@@ -395,7 +397,7 @@ impl Comparison {
             outbox.note_missed(0, None, Some(evidence.cause));
             return self.halt_for(name);
         }
-        let was_in_doubt = std::mem::replace(&mut outbox.settled_at, self.clock) < self.doubt_at;
+        let was_in_doubt = std::mem::replace(&mut outbox.settled_at, known_at) < self.doubt_at;
         let is_gone = self.is_postgres && outbox.listed.is_none();
         let is_used = !is_gone && (outbox.facts.has_had_rows || outbox.last_row_at > 0);
         if let Some(cause) = doubt.filter(|_| was_in_doubt && is_used && !self.has_warned_of_doubt) {
