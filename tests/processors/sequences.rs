@@ -189,6 +189,32 @@ fn an_idempotency_key_conflict_warns_or_halts_as_configured() {
     relay.wait_halted(&["the same idempotency key", "policy on_conflict: halt"]);
 }
 
+over_each!(a_replay_refuses_a_key_conflict_until_the_file_permits_it: postgres, #[ignore] mysql, #[ignore] mariadb, #[ignore] mongodb);
+fn a_replay_refuses_a_key_conflict_until_the_file_permits_it(db: Db) {
+    let bed = Bed::new(db);
+    let with_default_action = unique("warn").edit(", on_conflict: warn", "");
+    let mut relay = bed.relay(&with_default_action);
+    relay.run_once();
+    let mut app = bed.app();
+    app.emit(&event("a", 1));
+    app.emit(&event("a", 2));
+    relay.run_once();
+    let mut replay = |pipeline: &str, options: &[&str]| {
+        relay.rewrite(&bed.fill(pipeline));
+        relay.command(&["dlq", "replay"], &[&["--all"], options].concat())
+    };
+    for pipeline in [&with_default_action, &unique("dead_letter"), &unique("halt")] {
+        let refused = replay(pipeline, &[]);
+        assert_eq!(refused.code, 1, "{refused:?}");
+        assert!(refused.stdout.contains("set `unique.on_conflict: warn`"), "{refused:?}");
+    }
+    assert_eq!(bed.values(1).len(), 1);
+    let with_other_key = with_default_action.edit("[aggregate_id]", "[aggregate_id, payload.n]");
+    assert_eq!(replay(&with_other_key, &["--dry-run"]).code, 0);
+    assert_eq!(replay(&unique("warn"), &[]).code, 0);
+    assert_eq!(bed.values(2).len(), 2);
+}
+
 fn unique(action: &str) -> String {
     PIPELINE.edit(
         "sequence: {field: payload.n, on_repeat: dead_letter, on_backwards: ignore}",

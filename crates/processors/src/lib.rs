@@ -34,8 +34,8 @@ use std::collections::HashMap;
 use std::sync::{Arc, OnceLock};
 
 pub use dead_letter::{
-    DeadLetterBuilder, DeadLetterError, RestoredEvent, is_malformed_outbox_library_row, resolve_stored_target,
-    restore_for_replay, was_refused_after_masking,
+    DeadLetterBuilder, DeadLetterError, RestoredEvent, fields_of_key_conflict, is_malformed_outbox_library_row,
+    resolve_stored_target, restore_for_replay, was_refused_after_masking,
 };
 pub(crate) use encoding::RecordToEncode;
 pub use encoding::{EncodingFailure, EncodingStep, schema_fields_of_dead_letter, write_confluent_wire_format};
@@ -249,6 +249,18 @@ impl ProcessorChain {
             }
             if let Some((id, rule)) = validate.unique_rule_mut() {
                 rule.use_stored_digests(load(&numbered(format!("{id}#unique")), rule.max_keys()));
+            }
+        }
+    }
+
+    /// Makes each event conflict in the `unique` rules whose key has these fields. A dead letter's replay needs that, because
+    /// it does not know the key's first payload.
+    pub fn assume_key_conflict_in(&mut self, fields: &[String]) {
+        for processor in &mut self.processors {
+            if let AnyProcessor::Validate(validate) = processor
+                && let Some((_, rule)) = validate.unique_rule_mut()
+            {
+                rule.assume_conflict_in(fields);
             }
         }
     }

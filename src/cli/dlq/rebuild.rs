@@ -13,8 +13,8 @@ use tailpost_core::report::{Diagnosis, Failure, diagnosis};
 use tailpost_encoding::registry::{RegistryAnswer, SchemaRequest};
 use tailpost_facts::{PipelineHandles, SinkHandles};
 use tailpost_processors::{
-    ProcessorChain, RestoredEvent, is_malformed_outbox_library_row, resolve_stored_target, restore_for_replay,
-    schema_fields_of_dead_letter,
+    ProcessorChain, RestoredEvent, fields_of_key_conflict, is_malformed_outbox_library_row, resolve_stored_target,
+    restore_for_replay, schema_fields_of_dead_letter,
 };
 use tailpost_readers::schemas::{ProcessedEvent, process_to_end};
 use tailpost_schema_registry::SchemaFetcher;
@@ -83,6 +83,9 @@ pub(super) async fn rebuild_record(
     // Use a new processor chain for each event, so that no sequence numbers are compared: the running pipeline owns
     // them and has moved on.
     let mut chain = ProcessorChain::new(&pipeline).without_encoding_step();
+    if let Some(fields) = fields_of_key_conflict(&stored) {
+        chain.assume_key_conflict_in(&fields);
+    }
     let committed_us = event.commit_time_us;
     let fetch = async |request: &SchemaRequest| {
         let mut lookups = SchemaFetcher::without_refresher();

@@ -31,6 +31,9 @@ pub(super) struct EventContext {
     /// Earlier versions omit this member.
     #[serde(default)]
     pub(super) refusal: Option<RefusalKind>,
+    /// The fields of the idempotency key for which a `unique` rule has refused the event. Earlier versions omit this member.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) conflicting_key: Option<Vec<String>>,
 }
 
 /// The part of an event's refusal that matters to a replay.
@@ -91,6 +94,10 @@ impl EventContext {
                 _ if error.may_be_caused_by_mask() => RefusalKind::AfterMask,
                 _ => RefusalKind::Other,
             }),
+            conflicting_key: match &*error.problem {
+                EventProblem::KeyConflict { fields, .. } => Some(fields.clone()),
+                _ => None,
+            },
         }
     }
 

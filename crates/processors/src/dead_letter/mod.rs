@@ -25,7 +25,10 @@ use std::time::SystemTime;
 use bytes::Bytes;
 use context::EventContext;
 use masks::AppliedMasks;
-pub use revival::{RestoredEvent, is_malformed_outbox_library_row, restore_for_replay, was_refused_after_masking};
+pub use revival::{
+    RestoredEvent, fields_of_key_conflict, is_malformed_outbox_library_row, restore_for_replay,
+    was_refused_after_masking,
+};
 use sha2::{Digest, Sha256};
 use tailpost_config::pipeline::{HeaderEncoding, UnmaskedDeadLetter};
 use tailpost_config::{OversizedDeadLetter, Pipeline, pipeline};

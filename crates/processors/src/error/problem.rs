@@ -182,11 +182,15 @@ pub enum EventProblem {
         action: BrokenRuleAction,
     },
     #[error(
-        "an earlier event had the same idempotency key in {fields} but a different payload: expected a new key for a \
-         new payload (`unique.on_conflict`)"
+        "an earlier event had the same idempotency key in `{}` but a different payload: expected a new key for a \
+         new payload (`unique.on_conflict`)",
+        fields.join("`, `")
     )]
     #[remedy("fix the application, or set `unique.on_conflict: warn` to send such events")]
-    KeyConflict { fields: String, action: BrokenRuleAction },
+    KeyConflict {
+        fields: Vec<String>,
+        action: BrokenRuleAction,
+    },
 
     #[error("the outbox row was updated, but only an INSERT is an event, so the update is not published")]
     #[remedy(

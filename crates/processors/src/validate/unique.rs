@@ -18,11 +18,13 @@ use crate::field::{EventFields, FieldPath, FieldRegistry, FieldValue};
 #[derive(Debug)]
 pub(crate) struct UniqueRule {
     key: Vec<FieldPath>,
-    /// The names of the key's fields, for error messages.
-    key_names: String,
+    /// The names of the key's fields, for error messages and dead letters.
+    key_names: Vec<String>,
     on_conflict: BrokenRuleAction,
     max_keys: usize,
     digests: SharedSequenceNumbers,
+    /// Whether each event counts as a conflict, without a comparison.
+    assumes_conflict: bool,
     seen: KeyConflicts,
 }
 
@@ -37,13 +39,13 @@ pub struct KeyConflicts {
 impl UniqueRule {
     /// The rule remembers keys in memory only, until [`Self::use_stored_digests`] is called.
     pub(super) fn new(config: &pipeline::UniqueConfig, names: &mut FieldRegistry) -> Self {
-        let key_names: Vec<String> = config.key.iter().map(|path| format!("`{}`", path.join("."))).collect();
         Self {
             key: config.key.iter().map(|path| names.register_path(path)).collect(),
-            key_names: key_names.join(", "),
+            key_names: config.key.iter().map(|path| path.join(".")).collect(),
             on_conflict: config.on_conflict,
             max_keys: config.max_keys,
             digests: Arc::new(Mutex::new(SequenceNumbers::new(config.max_keys))),
+            assumes_conflict: false,
             seen: KeyConflicts::default(),
         }
     }
@@ -55,6 +57,11 @@ impl UniqueRule {
     /// Makes the rule use these payload digests, which are kept across restarts.
     pub(crate) fn use_stored_digests(&mut self, digests: SharedSequenceNumbers) {
         self.digests = digests;
+    }
+
+    /// Makes each event a conflict, if the rule's key has these fields.
+    pub(crate) fn assume_conflict_in(&mut self, fields: &[String]) {
+        self.assumes_conflict = self.key_names == fields;
     }
 
     pub(crate) fn take_conflicts(&mut self) -> KeyConflicts {
@@ -71,16 +78,7 @@ impl UniqueRule {
         payload: FieldValue<'_>,
         at: &EventPosition,
     ) -> Result<(), EventProblem> {
-        let is_empty = |path| field_text(fields, path).is_none_or(|text| text.is_empty());
-        if payload == FieldValue::Missing || self.key.iter().all(is_empty) {
-            return Ok(());
-        }
-        let Some(key) = rule_key::join_fields_into_key(&self.key, fields) else {
-            return Ok(());
-        };
-        let digest = payload_digest(payload);
-        let mut digests = self.digests.lock().unwrap_or_else(PoisonError::into_inner);
-        if digests.first_seen_number_or_insert(key, digest) == digest {
+        if !self.assumes_conflict && !self.differs_from_first_payload(fields, payload) {
             return Ok(());
         }
         self.seen.count += 1;
@@ -96,6 +94,20 @@ impl UniqueRule {
             }
             BrokenRuleAction::Invalid | BrokenRuleAction::DeadLetter | BrokenRuleAction::Halt => Err(problem),
         }
+    }
+
+    /// Remembers the payload if it is the first of its key.
+    fn differs_from_first_payload(&self, fields: &EventFields<'_>, payload: FieldValue<'_>) -> bool {
+        let is_empty = |path| field_text(fields, path).is_none_or(|text| text.is_empty());
+        if payload == FieldValue::Missing || self.key.iter().all(is_empty) {
+            return false;
+        }
+        let Some(key) = rule_key::join_fields_into_key(&self.key, fields) else {
+            return false;
+        };
+        let digest = payload_digest(payload);
+        let mut digests = self.digests.lock().unwrap_or_else(PoisonError::into_inner);
+        digests.first_seen_number_or_insert(key, digest) != digest
     }
 }
 

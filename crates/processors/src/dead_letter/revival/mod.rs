@@ -83,11 +83,21 @@ pub fn was_refused_after_masking(stored: &StoredEvent<'_>) -> bool {
     refusal_kind(stored) == RefusalKind::AfterMask
 }
 
+/// The fields of the idempotency key for which a `unique` rule has refused the event of a dead letter.
+pub fn fields_of_key_conflict(stored: &StoredEvent<'_>) -> Option<Vec<String>> {
+    parse_context(stored)
+        .and_then(|context| context.conflicting_key)
+        .or_else(|| old_wording::fields_of_key_conflict(stored.error))
+}
+
 fn refusal_kind(stored: &StoredEvent<'_>) -> RefusalKind {
-    let context = header_text(stored, CONTEXT).and_then(|context| serde_json::from_str::<EventContext>(context).ok());
-    context
+    parse_context(stored)
         .and_then(|context| context.refusal)
         .unwrap_or_else(|| old_wording::refusal_kind(stored.error))
+}
+
+fn parse_context(stored: &StoredEvent<'_>) -> Option<EventContext> {
+    serde_json::from_str(header_text(stored, CONTEXT)?).ok()
 }
 
 /// The event, and the mask rules that it has been through.
@@ -154,6 +164,7 @@ fn guess_context_for_old_format(stored: &StoredEvent<'_>, source: &SourceConfig)
     });
     Ok(EventContext {
         refusal: None,
+        conflicting_key: None,
         commit_time_us: stored.timestamp_ms.saturating_mul(1000),
         place: PositionDetails::default(),
         origin: None,

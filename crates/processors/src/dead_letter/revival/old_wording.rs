@@ -14,6 +14,12 @@ pub(super) fn refusal_kind(stored_error: &str) -> RefusalKind {
     }
 }
 
+pub(super) fn fields_of_key_conflict(stored_error: &str) -> Option<Vec<String>> {
+    let (_, rest) = stored_error.split_once("the same idempotency key in `")?;
+    let (fields, _) = (rest.split_once("` but a different")).or_else(|| rest.split_once("` and another"))?;
+    Some(fields.split("`, `").map(str::to_owned).collect())
+}
+
 pub(super) fn is_outbox_event(stored_error: &str) -> bool {
     stored_error.starts_with("outbox ")
 }
@@ -44,5 +50,14 @@ mod tests {
         ] {
             assert_eq!(refusal_kind(error), kind, "{error}");
         }
+    }
+
+    #[test]
+    fn the_errors_of_earlier_versions_give_the_fields_of_a_key_conflict() {
+        for ending in ["and another payload", "but a different payload"] {
+            let error = format!("an earlier event had the same idempotency key in `a`, `b.c` {ending} (`unique`)");
+            assert_eq!(fields_of_key_conflict(&error).unwrap(), ["a", "b.c"]);
+        }
+        assert_eq!(fields_of_key_conflict("the payload lacks `a`"), None);
     }
 }
