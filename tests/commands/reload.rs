@@ -5,6 +5,7 @@ use std::fs;
 use rustix::process::Signal;
 use serde_json::Value;
 
+use crate::support::cli::tailpost;
 use crate::support::mysql::Flavor;
 use crate::support::relay::Relay;
 use crate::support::server::OwnServer;
@@ -109,19 +110,51 @@ fn sighup_reads_the_files_again_keeps_a_pause_and_starts_a_failed_pipeline() {
     folder.relay.wait_log("pipeline failed");
     folder.relay.wait_log(": streaming");
     let (name, http) = (format!("{}-a", folder.bed.name), folder.relay.http());
-    assert_eq!(crate::support::cli::tailpost(["pause", &name, "--http", &http]).code, 0);
+    assert_eq!(tailpost(["pause", &name, "--http", &http]).code, 0);
 
     fs::remove_file(blocked).unwrap();
     folder.write("a", "new");
     folder.relay.signal(Signal::HUP);
     assert_eq!(folder.paths_of_event("1", 1), ["/b"]);
     assert_eq!(folder.relay.status()["pipelines"][0]["paused"], true);
-    assert_eq!(
-        crate::support::cli::tailpost(["resume", &name, "--http", &http]).code,
-        0
-    );
+    assert_eq!(tailpost(["resume", &name, "--http", &http]).code, 0);
     assert_eq!(folder.target.wait(2)[1].path, "/new");
     folder.relay.stop();
+}
+
+#[test]
+fn a_reload_returns_only_when_a_removed_pipeline_has_stopped() {
+    for arguments in [&["--watch"][..], &[]] {
+        let mut folder = Folder::new(Bed::new(Db::Mysql));
+        let pipeline = folder
+            .bed
+            .fill(PIPELINE)
+            .edit("NAME", "a")
+            .edit("URL", &folder.target.url());
+        let Folder { relay, target, bed } = &mut folder;
+        relay.write_file("a", &(pipeline + "  delivery: {drain_timeout: 2s}\n"));
+        target.behave(|_, _| Answer::Hold);
+        relay.start_with(arguments);
+        relay.wait_ready();
+        bed.app().emit(&Event::of("1"));
+        target.wait(1);
+        let (file, moved) = (relay.pipeline_file().join("a.yaml"), relay.state_dir().join("a.yaml"));
+        fs::rename(file, &moved).unwrap();
+        let reloaded = tailpost(["reload", "--http", &relay.http()]);
+        assert_eq!(reloaded.code, 0, "{reloaded:?}");
+        target.behave(|_, _| Answer::Status(200));
+        let (moved, state_dir) = (moved.to_str().unwrap(), relay.state_dir());
+        let ended = tailpost([
+            "run",
+            moved,
+            "--once",
+            "--http",
+            "off",
+            "--state-dir",
+            state_dir.to_str().unwrap(),
+        ]);
+        assert_eq!(ended.code, 0, "{ended:?}");
+    }
 }
 
 #[test]
@@ -147,7 +180,7 @@ fn watch_mode_retries_denied_access_but_after_a_rejected_event_waits_for_a_reloa
     let mut folder = Folder::new(Bed::new(Db::Mysql));
     folder.write("a", "a");
     let Folder { relay, target, bed } = &mut folder;
-    let reload = |relay: &Relay| crate::support::cli::tailpost(["reload", "--http", &relay.http()]).code;
+    let reload = |relay: &Relay| tailpost(["reload", "--http", &relay.http()]).code;
     relay.expect_error("pipeline failed");
     relay.expect_error("its change has no effect");
     target.behave(|_, _| Answer::Status(404));
@@ -158,7 +191,7 @@ fn watch_mode_retries_denied_access_but_after_a_rejected_event_waits_for_a_reloa
         relay.status()["pipelines"][0]["retry"]["attempt"].as_u64() > Some(1)
     });
 
-    let operate = |relay: &Relay, command| crate::support::cli::tailpost([command, "--http", &relay.http()]).stdout;
+    let operate = |relay: &Relay, command| tailpost([command, "--http", &relay.http()]).stdout;
     eventually(DEADLINE, "the pause is taken", || {
         operate(relay, "pause").contains("paused")
     });

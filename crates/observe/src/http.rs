@@ -2,6 +2,7 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use axum::extract::{ConnectInfo, Path, RawQuery, State as Shared};
 use axum::http::{HeaderMap, StatusCode, header};
@@ -11,6 +12,7 @@ use axum::{Extension, Json, Router};
 use serde::{Deserialize, Serialize};
 use tokio::net::TcpListener;
 use tokio::sync::{mpsc, oneshot, watch};
+use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 use super::control::ReaderRights;
@@ -23,6 +25,10 @@ use super::pipeline_registry::{PipelineRegistry, ReloadResponder};
 pub use super::port::listen;
 use super::ready::ReadinessLimits;
 use super::report::{PipelineReport, Report};
+use super::status::PipelineStatus;
+
+/// How long the answer to a reload waits for the removed pipelines to stop. `tailpost reload` gives up after 10 s.
+const MAX_REMOVAL_WAIT: Duration = Duration::from_secs(8);
 
 /// The pipelines and settings that the HTTP endpoints use.
 #[derive(Debug)]
@@ -170,6 +176,11 @@ async fn reload_pipelines(
         && requests.send(answer).await.is_ok()
         && let Ok(report) = answered.await
     {
+        // The operator's next command may need the slot and the files of a removed pipeline.
+        let has_file = |status: &Arc<PipelineStatus>| report.pipelines.iter().any(|name| name == status.name());
+        let mut pipeline_registry = endpoints.pipeline_registry.clone();
+        let removal = pipeline_registry.wait_for(|registry| registry.pipelines.iter().all(has_file));
+        let _ = timeout(MAX_REMOVAL_WAIT, removal).await;
         return Json(report).into_response();
     }
     let text = "the process runs with --once or is ending, so it does not read its files again\n";

@@ -419,6 +419,8 @@ impl RunningPipelines {
             self.pipelines.push(pipeline);
         }
         self.files = files;
+        // A removed pipeline must no longer count as running when a reload learns that it is gone.
+        drop(before);
         self.publish_pipeline_statuses();
     }
 
