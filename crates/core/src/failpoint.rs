@@ -12,6 +12,7 @@
 //! | `before_confirm`, `after_confirm` | a position is about to be confirmed to PostgreSQL; the position was confirmed |
 //! | `after_add_table` | a table is in the publication, and its rows are not copied yet |
 //! | `before_commit`, `after_commit` | a sink is about to commit; the sink has committed, and nothing is acknowledged yet |
+//! | `after_entries` | Redis has committed a transaction with stream entries, and nothing is acknowledged yet |
 
 /// Does nothing, because the feature `failpoints` is off.
 #[cfg(not(feature = "failpoints"))]

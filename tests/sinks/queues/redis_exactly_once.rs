@@ -76,11 +76,10 @@ fn a_commit_whose_outcome_is_unknown_is_not_repeated() {
     bed.app()
         .emit_all(&["1", "2"].map(|payload| event("orders", "7", payload)))
         .unwrap();
-    while redis.read("orders").is_empty() {
-        relay.arm(Some("after_commit:1"));
-        relay.start();
-        relay.wait_killed();
-    }
+    relay.arm(Some("after_entries:1"));
+    relay.start();
+    relay.wait_killed();
+    assert!(!redis.read("orders").is_empty());
     relay.arm(None);
     relay.run_once();
     assert_eq!(values(&redis.read("orders")), ["1", "2"]);

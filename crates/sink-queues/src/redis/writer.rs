@@ -178,11 +178,13 @@ impl RedisWriter {
             let stored = spawn_blocking(move || store.write(&dead_letters).map(|()| store)).await;
             self.dead_letters = Some(stored.map_err(|panic| DeliveryError::unavailable(panic.to_string()))??);
         }
-        let seq = commit.seq;
+        let (seq, has_entries) = (commit.seq, !commit.topics.is_empty());
         with_timeout(self.execute_transaction(commit))
             .await
             .map_err(map_record_error_to_unavailable)?;
-        failpoint::hit("after_commit");
+        if has_entries {
+            failpoint::hit("after_entries");
+        }
         self.acks.report_acked(seq);
         self.acks.report_committed_through(seq);
         Ok(())
