@@ -257,6 +257,12 @@ fn create_runtime() -> Result<Runtime, ExitCode> {
     Runtime::new().map_err(report_runtime_error)
 }
 
+/// Ends the abandoned queries on their servers, but does not wait for threads that are still blocked on a Kafka broker.
+fn end_runtime(runtime: Runtime) {
+    runtime.block_on(tailpost_clients::abandoned_query::finish_cancellations());
+    runtime.shutdown_background();
+}
+
 /// Reports on standard error that a Tokio runtime cannot be created, and returns the exit code.
 fn report_runtime_error(error: std::io::Error) -> ExitCode {
     complain!("error: cannot start the async runtime: {error}");

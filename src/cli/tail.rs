@@ -79,7 +79,7 @@ pub(super) fn run(arguments: &TailArguments) -> ExitCode {
         signals.abort();
         tailed.map_err(|error| error.diagnosis())
     });
-    runtime.shutdown_background();
+    super::end_runtime(runtime);
     match ended {
         Ok(()) => super::SUCCESS,
         Err(_) if closed.is_cancelled() => super::SUCCESS,

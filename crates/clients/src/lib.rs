@@ -2,6 +2,7 @@
 //!
 //! Each server has a module, such as [`postgres`] or [`kafka`]. Begin with [`transport`], the TCP or TLS connection below our own clients.
 
+pub mod abandoned_query;
 pub mod aws;
 pub mod backoff;
 pub mod certificate_renewal;

@@ -44,7 +44,7 @@ pub fn prepare_delete_unpublished(context: CleanupContext) -> (DeleteUnpublished
 
 /// Leaves room for the notes of delivered rows. The rows that do not fit are counted as kept.
 async fn note_all_rows_as_deletable(context: &CleanupContext) -> Result<usize, SourceError> {
-    let mut connection = context.database.connect_to_tables().await?;
+    let mut connection = context.database.connect_and_wait_for_locks().await?;
     let now_us = Timestamp::now().as_microsecond();
     let mut count = 0;
     for table in StoredOutbox::load_all(&mut connection, &context.source, &context.cleanup)

@@ -171,7 +171,7 @@ impl ManualCleanup {
         is_wanted: impl Fn(&str) -> bool,
         mut report: impl FnMut(u64),
     ) -> Result<Self, SourceError> {
-        let mut connection = context.database.connect_to_tables().await?;
+        let mut connection = context.database.connect_and_wait_for_locks().await?;
         let tables = StoredOutbox::load_all(&mut connection, &context.source, &context.cleanup).await?;
         let mut tables: Vec<StoredOutbox> = tables.into_iter().collect::<Result<_, _>>()?;
         tables.retain(|cleaned| is_wanted(&cleaned.table.name));

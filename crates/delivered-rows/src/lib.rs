@@ -189,6 +189,8 @@ pub struct OutboxCleaner {
     next_partitions: Instant,
     /// The time that the present scan has waited for the checkpoint or a lock, which costs the database nothing.
     waited: Duration,
+    /// The tables that this round leaves out, because it has met their lock.
+    locked: HashSet<Arc<str>>,
     /// The first failure of this round.
     failure: Option<Diagnosis>,
     /// A failure of this round that is a refused login or right.
@@ -223,6 +225,7 @@ impl OutboxCleaner {
             next_count: Instant::now(),
             next_partitions: Instant::now(),
             waited: Duration::ZERO,
+            locked: HashSet::new(),
             failure: None,
             denial: None,
             warned: None,
@@ -272,6 +275,7 @@ impl OutboxCleaner {
     /// Returns true if more notes are due.
     async fn run_cleanup_pass(&mut self) -> Result<bool, SourceError> {
         self.context.schema_ids.clear_cached_answers();
+        self.locked.clear();
         let now = Instant::now();
         let cleanup = &self.context.cleanup;
         let old_us = if cleanup.after.is_zero() {
@@ -354,12 +358,13 @@ impl OutboxCleaner {
         }
     }
 
-    /// Remembers a failure. The round goes on with the other tables.
+    /// Remembers a failure. The round goes on with the other tables. Somebody's lock is no failure, because it passes.
     fn remember_failure(&mut self, error: &(impl Failure + Any)) {
-        if (error as &dyn Any)
-            .downcast_ref()
-            .is_some_and(|error: &SourceError| error.fault().is_access_denied)
-        {
+        let fault = (error as &dyn Any).downcast_ref().map(SourceError::fault);
+        if fault.is_some_and(|fault| fault.is_lock_timeout) {
+            return;
+        }
+        if fault.is_some_and(|fault| fault.is_access_denied) {
             self.denial = Some(diagnosis!("the cleanup fails: {error}"));
         }
         self.failure.get_or_insert_with(|| error.diagnosis());

@@ -185,9 +185,12 @@ impl OutboxCleaner {
                         .await
                         .map(|()| visit.keep_filtered_rows(section, filtered.into_iter()))
                 };
-                match classified.await {
-                    Ok(()) => continue,
-                    Err(error) => self.remember_failure(&error),
+                if !self.locked.contains(&table.table.name) {
+                    match classified.await {
+                        Ok(()) => continue,
+                        Err(error) if error.is_lock_timeout() => drop(self.locked.insert(table.table.name.clone())),
+                        Err(error) => self.remember_failure(&error),
+                    }
                 }
             } else if section.times.committed_us
                 < timestamp_ago(self.context.cleanup.after + WITHOUT_TABLE).as_microsecond()

@@ -345,12 +345,15 @@ impl MysqlError {
     }
 }
 
+pub(crate) const ER_LOCK_WAIT_TIMEOUT: u16 = 1205;
+
 impl DatabaseError for MysqlError {
     #[deny(clippy::wildcard_enum_match_arm)]
     fn fault(&self) -> Fault {
         match self {
             Self::Client(error) => Fault {
                 is_table_denied: matches!(self.server_code(), Some(1142 | 1143)),
+                is_lock_timeout: self.server_code() == Some(ER_LOCK_WAIT_TIMEOUT),
                 ..Fault::retry_if(error.is_transient())
                     .of_setup()
                     .denied_if(error.is_auth_or_tls_failure())

@@ -23,7 +23,7 @@ use tokio::time::{Instant, sleep};
 use tokio_postgres::error::SqlState;
 
 use super::PostgresError;
-use super::connection::control::{ControlConnection, column_value, first_cell, parse_lsn};
+use super::connection::control::{ControlConnection, WAIT_FOR_LOCKS, column_value, first_cell, parse_lsn};
 use super::publication::PublicationCoverage;
 use super::publication::temporary::{create_dev_publication, drop_publication, empty_dev_publication};
 use super::start::long_wait::{IdleConnection, StartStep};
@@ -177,7 +177,7 @@ impl DevSlot {
             .execute(ACTION, &format!("SET idle_session_timeout = {timeout}"))
             .await?;
         let name = &self.reader.publication;
-        let create = format!("SELECT pg_create_logical_replication_slot('{name}', 'pgoutput', true)");
+        let create = format!("{WAIT_FOR_LOCKS}; SELECT pg_create_logical_replication_slot('{name}', 'pgoutput', true)");
         let creating = session.execute(ACTION, &create);
         StartStep::Slot
             .run_and_report_if_slow(creating, IdleConnection::None, &log.source_handle)

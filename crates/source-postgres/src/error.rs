@@ -410,6 +410,7 @@ impl DatabaseError for PostgresError {
             }
             Self::Client(error) => Fault {
                 is_table_denied: self.as_server_error().is_some_and(|answer| answer.code == "42501"),
+                is_lock_timeout: self.as_server_error().is_some_and(|answer| answer.code == "55P03"),
                 ..Fault::retry_if(error.is_transient())
                     .of_setup()
                     .denied_if(error.is_auth_or_tls_failure())

@@ -18,7 +18,7 @@ use super::PostgresError;
 use super::connection::control::{CREATION_LINE, SlotFacts, column_value, first_cell, quote_identifier};
 use super::connection::server_choice::{ConnectedServer, UsableServerSearch};
 use super::dev_slot::has_code;
-use super::open_writers::{find_long_running_writer_xids, query_uncommitted_new_table_oids};
+use super::open_writers::{find_long_running_writer_xids, query_possibly_selected_oids};
 use super::publication::PublicationCoverage;
 use super::publication::readers::{SlotReader, forget_slot_reader, query_slot_readers};
 use super::publication::remembered::{RememberedOutbox, WatchedOutboxes};
@@ -332,11 +332,8 @@ impl LeftoverRemovalPlanner<'_> {
         if !tables.is_empty() {
             return Ok(Some(format!("only the pipeline's next run reads the rows of {tables}")));
         }
-        let mut table_ids = [coverage.selected_table_ids(), self.outbox_oids_from_checkpoint()].concat();
-        let has_wildcard = selector
-            .table_patterns()
-            .any(|pattern| !pattern.is_literal() || !pattern.as_str().contains('.'));
-        table_ids.extend(query_uncommitted_new_table_oids(&self.server.control, &table_ids, has_wildcard).await?);
+        let table_ids = [coverage.selected_table_ids(), self.outbox_oids_from_checkpoint()].concat();
+        let table_ids = query_possibly_selected_oids(&self.server.control, table_ids, &selector).await?;
         let writers =
             find_long_running_writer_xids(&self.server.control, &table_ids, selector.selects_any_message_prefix())
                 .await?;

@@ -13,6 +13,7 @@ pub mod dev_slot;
 pub mod discovery;
 mod error;
 mod leftovers;
+mod lock_free_sql;
 mod monitor;
 mod moving_rows;
 mod open_writers;

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use tailpost_source::select::ChangeSelector;
 use tokio::time::{Instant, sleep};
 
 use super::PostgresError;
@@ -28,17 +29,20 @@ pub(crate) async fn find_long_running_writer_xids(
     Ok(lasting)
 }
 
-/// The OIDs of the tables that open transactions have created, and that may be selected. Their names are still hidden.
+/// Adds the OIDs of the tables that open transactions have created, and that may be selected. Their names are still hidden.
 /// Without a wildcard, such a table counts only if its transaction may have renamed or dropped a `selected` table.
-pub(crate) async fn query_uncommitted_new_table_oids(
+pub(crate) async fn query_possibly_selected_oids(
     control: &ControlConnection,
-    selected: &[u32],
-    has_wildcard: bool,
+    selected: Vec<u32>,
+    selector: &ChangeSelector,
 ) -> Result<Vec<u32>, PostgresError> {
     const ACTION: &str = "list the tables that open transactions have created";
+    let has_wildcard = selector
+        .table_patterns()
+        .any(|pattern| !pattern.is_literal() || !pattern.as_str().contains('.'));
     let sql = "WITH locks AS MATERIALIZED (SELECT * FROM pg_locks WHERE locktype = 'relation' AND mode = 'AccessExclusiveLock' \
          AND database = (SELECT oid FROM pg_database WHERE datname = current_database())) \
-         SELECT ARRAY(SELECT relation FROM locks WHERE NOT EXISTS (SELECT FROM pg_class WHERE oid = relation) \
+         SELECT $1::oid[] || ARRAY(SELECT relation FROM locks WHERE NOT EXISTS (SELECT FROM pg_class WHERE oid = relation) \
          AND ($2 OR virtualtransaction IN (SELECT virtualtransaction FROM locks WHERE relation = ANY($1::oid[]))))";
     first_cell(
         &control.query_rows(ACTION, sql, &[&selected, &has_wildcard]).await?,

@@ -6,13 +6,15 @@ use tailpost_config::UniqueIndex;
 
 use crate::connection::control::{ControlConnection, column_value};
 use crate::error::PostgresError;
+use crate::lock_free_sql::expression_sql;
 
 const ACTION: &str = "read the unique indexes";
 
 /// A partition's part of its parent's index is left out. PostgreSQL 14 lacks `indnullsnotdistinct`.
-const INDEXES: &str = "
-SELECT i.indrelid, x.relname::text, coalesce(key.names, '{}'), key.has_generated_id IS TRUE,
-    concat_ws(' ', pg_get_expr(i.indpred, i.indrelid), pg_get_expr(i.indexprs, i.indrelid), key.expressions),
+fn indexes_sql() -> String {
+    format!("
+SELECT i.indrelid, x.relname::text, coalesce(key.names, '{{}}'), key.has_generated_id IS TRUE,
+    concat_ws(' ', {condition}, {expressions}, key.expressions),
     coalesce((SELECT format('ALTER TABLE %I.%I DROP CONSTRAINT %I', n.nspname, c.relname, conname) FROM pg_constraint
         WHERE conindid = x.oid AND contype <> 'f'), format('DROP INDEX %I.%I', n.nspname, x.relname))
 FROM pg_index i JOIN pg_class x ON x.oid = i.indexrelid JOIN pg_class c ON c.oid = i.indrelid
@@ -21,10 +23,15 @@ FROM pg_index i JOIN pg_class x ON x.oid = i.indexrelid JOIN pg_class c ON c.oid
         bool_or(attidentity <> '' OR attgenerated = '' AND filled ~ 'nextval|uuid.*[(]') AS has_generated_id,
         string_agg(CASE WHEN attgenerated <> '' THEN filled
             WHEN (to_jsonb(i) ->> 'indnullsnotdistinct')::bool OR filled ~ '^(0|''(000|1970|-inf))' THEN attname::text END, ' ') AS expressions
-    FROM pg_attribute LEFT JOIN pg_attrdef ON (adrelid, adnum) = (attrelid, attnum), pg_get_expr(adbin, adrelid) filled
+    FROM pg_attribute LEFT JOIN pg_attrdef ON (adrelid, adnum) = (attrelid, attnum), LATERAL {filled} printed(filled)
     WHERE attrelid = c.oid AND attnum = ANY ((i.indkey::int2[])[0:i.indnkeyatts - 1])) key
 WHERE i.indrelid = ANY ($1) AND (i.indisunique OR i.indisexclusion) AND i.indisready AND NOT x.relispartition
-ORDER BY 2";
+ORDER BY 2",
+        condition = expression_sql("i.indpred", "i.indrelid"),
+        expressions = expression_sql("i.indexprs", "i.indrelid"),
+        filled = expression_sql("adbin", "adrelid"),
+    )
+}
 
 /// The indexes by the id of their table.
 pub(crate) async fn query_unique_indexes(
@@ -35,7 +42,7 @@ pub(crate) async fn query_unique_indexes(
     if tables.is_empty() {
         return Ok(indexes);
     }
-    for row in control.query_rows(ACTION, INDEXES, &[&tables]).await? {
+    for row in control.query_rows(ACTION, &indexes_sql(), &[&tables]).await? {
         let table = column_value(&row, 0, ACTION)?;
         indexes.entry(table).or_default().push(UniqueIndex {
             name: column_value(&row, 1, ACTION)?,

@@ -18,6 +18,7 @@ const LAST_PAGES: u64 = 128;
 impl dyn SqlConnection {
     /// Makes the server end each later query that takes long, or that waits for a migration's lock.
     pub(crate) async fn limit_query_time(&mut self) -> Result<(), SourceError> {
+        self.set_lock_timeout(QUERY_TIME_LIMIT).await?;
         self.set_query_time_limit(QUERY_TIME_LIMIT).await
     }
 

@@ -14,6 +14,9 @@ use tailpost_source::{LogEnd, SourceError, SqlDialect, TableError};
 
 use super::{Partitions, RowWrite, TableDescription, TimeColumn, UpdateRules, WriteOutcome};
 
+/// The longest wait for a migration's lock.
+const MIGRATION_TIMEOUT: Duration = Duration::from_hours(24);
+
 /// A row of a query's result. `None` is NULL. A binary value has the form in which its server sends it.
 pub type QueryRow = Vec<Option<Bytes>>;
 
@@ -23,6 +26,13 @@ pub type TableConnection = Box<dyn SqlConnection>;
 pub trait SqlDatabase: Send + Sync {
     /// Connects to the server whose log the source reads.
     async fn connect_to_tables(&self) -> Result<TableConnection, SourceError>;
+
+    /// Connects for work that cannot go on without a locked table, such as a backfill.
+    async fn connect_and_wait_for_locks(&self) -> Result<TableConnection, SourceError> {
+        let mut connection = self.connect_to_tables().await?;
+        connection.set_lock_timeout(MIGRATION_TIMEOUT).await?;
+        Ok(connection)
+    }
 }
 
 pub async fn connect_and_query_log_end(database: &dyn SqlDatabase) -> Result<LogEnd, SourceError> {
@@ -41,10 +51,14 @@ pub trait SqlConnection: Send {
     /// Whether the server accepts writes.
     fn is_primary(&self) -> bool;
 
-    /// The selected tables that store rows.
+    /// The selected tables that store rows. Waits for no table's lock.
     async fn describe_selected_tables(&mut self) -> Result<Vec<TableDescription>, SourceError>;
 
-    /// Makes the server end each later query that takes longer, also if it waits for a migration's lock.
+    /// Lets each later query wait this long for a locked table. Otherwise it soon fails with a lock timeout, so that
+    /// the work on other tables goes on.
+    async fn set_lock_timeout(&mut self, limit: Duration) -> Result<(), SourceError>;
+
+    /// Makes the server end each later query that takes longer.
     async fn set_query_time_limit(&mut self, limit: Duration) -> Result<(), SourceError>;
 
     /// Runs a query, and passes on each row as it arrives.

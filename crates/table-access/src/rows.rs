@@ -28,21 +28,21 @@ impl Rows for SqlRows {
         start: &'b BackfillChannels,
     ) -> BoxFuture<'b, Result<Box<dyn Snapshot + 'a>, SourceError>> {
         Box::pin(async move {
-            let connection = self.0.connect_to_tables().await?;
+            let connection = self.0.connect_and_wait_for_locks().await?;
             Ok(Box::new(SqlSnapshot::take(connection, plan, start).await?) as _)
         })
     }
 
     fn survey_gap<'a>(&'a self, past: PipelinePast<'a>) -> BoxFuture<'a, Result<RefillSurvey, SourceError>> {
-        Box::pin(async move { refill::survey_gap(self.0.connect_to_tables().await?, past).await })
+        Box::pin(async move { refill::survey_gap(self.0.connect_and_wait_for_locks().await?, past).await })
     }
 
     fn look_ahead<'a>(&'a self, past: PipelinePast<'a>) -> BoxFuture<'a, Result<RefillOutlook, SourceError>> {
-        Box::pin(async move { refill::look_ahead(self.0.connect_to_tables().await?, past).await })
+        Box::pin(async move { refill::look_ahead(self.0.connect_and_wait_for_locks().await?, past).await })
     }
 
     fn check_existing_rows<'a>(&'a self, check: ExistingRowsCheck<'a>) -> BoxFuture<'a, Result<(), SourceError>> {
-        Box::pin(async move { preflight::check_existing_rows(self.0.connect_to_tables().await?, check).await })
+        Box::pin(async move { preflight::check_existing_rows(self.0.connect_and_wait_for_locks().await?, check).await })
     }
 
     fn survey_outboxes<'a>(
@@ -52,7 +52,13 @@ impl Rows for SqlRows {
         awaits_prepared: bool,
     ) -> BoxFuture<'a, Result<Vec<OutboxWithRows>, SourceError>> {
         Box::pin(async move {
-            waiting_rows::survey_outboxes(self.0.connect_to_tables().await?, source, since, awaits_prepared).await
+            waiting_rows::survey_outboxes(
+                self.0.connect_and_wait_for_locks().await?,
+                source,
+                since,
+                awaits_prepared,
+            )
+            .await
         })
     }
 
@@ -61,7 +67,7 @@ impl Rows for SqlRows {
         source: &'a SourceConfig,
     ) -> BoxFuture<'b, Result<Box<dyn RowSampler + 'a>, SourceError>> {
         Box::pin(async move {
-            let connection = self.0.connect_to_tables().await?;
+            let connection = self.0.connect_and_wait_for_locks().await?;
             Ok(Box::new(SqlRowSampler::new(connection, source).await?) as _)
         })
     }

@@ -148,8 +148,7 @@ pub(super) fn run(arguments: &CheckArguments) -> ExitCode {
         let findings = tailpost_group::check_group_setup(place, &group_options::file_summaries_by_pipeline(&loaded));
         report.add_group_findings(place.name.as_str(), &findings);
     }
-    // Do not wait for threads that are still blocked on a Kafka broker.
-    runtime.shutdown_background();
+    super::end_runtime(runtime);
     report.print_summary_or_json();
     if report.has_failures() {
         ExitCode::from(super::FAILURE)

@@ -190,8 +190,7 @@ pub(super) fn run(arguments: RunArguments) -> ExitCode {
         }
     };
     let code = runtime.block_on(run_pipelines(arguments, paths, loaded, place));
-    // Do not wait for threads that are still blocked on a Kafka broker.
-    runtime.shutdown_background();
+    super::end_runtime(runtime);
     code
 }
 

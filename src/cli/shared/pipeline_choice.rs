@@ -96,8 +96,7 @@ impl OnePipelineArguments {
             Err(code) => return code,
         };
         let code = runtime.block_on(Box::pin(command(files)));
-        // Exit without waiting for threads that are still blocked on a broker.
-        runtime.shutdown_background();
+        crate::cli::end_runtime(runtime);
         self.report_missing_state_folder();
         code
     }

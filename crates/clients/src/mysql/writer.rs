@@ -6,6 +6,7 @@
 use std::error::Error;
 use std::io;
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
@@ -18,27 +19,27 @@ use openssl::stack::Stack;
 use openssl::x509::X509;
 use secrecy::ExposeSecret;
 use tailpost_config::small_file::read_small_file;
-use tailpost_config::{MysqlDsn, MysqlHost, SslMode, TlsSettings};
+use tailpost_config::{MysqlHost, SslMode, TlsSettings};
 use tokio::time::timeout;
 
 use super::MysqlClientError;
+use super::client::{MysqlClient, MysqlServer};
 use super::packet::MysqlServerError;
+use crate::abandoned_query::cancel_if_abandoned;
 use crate::password;
 
 const STATEMENT_TIMEOUT: Duration = Duration::from_secs(60);
 const KEEPALIVE_IDLE: Duration = Duration::from_secs(30);
 
 #[derive(Debug)]
-pub struct MysqlWriter(Conn);
+pub struct MysqlWriter(Conn, Arc<MysqlServer>);
 
 impl MysqlWriter {
-    /// `uses_tls` says whether a [`super::client::MysqlClient`] has TLS to this server, which decides `ssl-mode=preferred`.
-    pub fn connect<'a>(
-        dsn: &'a MysqlDsn,
-        host: &'a MysqlHost,
-        uses_tls: bool,
-    ) -> BoxFuture<'a, Result<Self, MysqlClientError>> {
+    /// Connects to the server of `reader`. Whether that connection has TLS decides `ssl-mode=preferred`.
+    pub fn connect(reader: &MysqlClient) -> BoxFuture<'static, Result<Self, MysqlClientError>> {
+        let (server, uses_tls) = (Arc::clone(&reader.server), reader.is_tls());
         Box::pin(async move {
+            let MysqlServer { dsn, host, .. } = &*server;
             const ACTION: &str = "log in to write the marks";
             let refused = |reason: String| MysqlClientError::WriterLogin {
                 address: host.to_string(),
@@ -69,7 +70,7 @@ impl MysqlWriter {
                     .enable_cleartext_plugin(is_verified),
             };
             match answer_in_time(Conn::new(options)).await? {
-                Ok(connection) => Ok(Self(connection)),
+                Ok(connection) => Ok(Self(connection, Arc::clone(&server))),
                 Err(error @ (mysql_async::Error::Driver(_) | mysql_async::Error::Io(IoError::Tls(_)))) => {
                     Err(refused(error.to_string()))
                 }
@@ -89,6 +90,7 @@ impl MysqlWriter {
         parameters: Vec<MysqlParameter>,
     ) -> BoxFuture<'a, Result<u64, MysqlClientError>> {
         Box::pin(async move {
+            let (server, id) = (Arc::clone(&self.1), self.0.id());
             let running = async {
                 if parameters.is_empty() {
                     return self.0.query_drop(statement).await.map(|()| self.0.affected_rows());
@@ -102,7 +104,7 @@ impl MysqlWriter {
                 let closed = self.0.close(prepared).await;
                 changed.and_then(|rows| closed.map(|()| rows))
             };
-            answer_in_time(running)
+            answer_in_time(cancel_if_abandoned(running, || server.kill_query(id, statement)))
                 .await?
                 .map_err(|error| to_client_error(action, error))
         })

@@ -29,6 +29,8 @@ pub struct BackendConnection {
     pub pid: i32,
     /// Whether the connection goes through a pooler, such as PgBouncer.
     pub is_pooled: bool,
+    /// The process id and the secret from the login, which a pooler makes up.
+    pub(super) cancel_key: (i32, i32),
 }
 
 impl BackendConnection {
@@ -38,6 +40,7 @@ impl BackendConnection {
             buffer: BytesMut::with_capacity(8 << 10),
             pid: 0,
             is_pooled: false,
+            cancel_key: (0, 0),
         }
     }
 

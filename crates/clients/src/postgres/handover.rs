@@ -22,7 +22,7 @@ const WELCOME: &[u8] = b"R\0\0\0\x08\0\0\0\0Z\0\0\0\x05I";
 
 type ConnectionTask = Connection<AuthenticatedSocket, NoTlsStream>;
 
-pub fn into_tokio_postgres(
+pub(super) fn into_tokio_postgres(
     backend: BackendConnection,
     activity: ReadActivity,
 ) -> BoxFuture<'static, Result<(Client, ConnectionTask), tokio_postgres::Error>> {
@@ -40,7 +40,7 @@ pub fn into_tokio_postgres(
     })
 }
 
-pub struct AuthenticatedSocket {
+pub(super) struct AuthenticatedSocket {
     transport: Transport,
     /// The faked log-in answer, followed by any bytes that the server sent after the real log-in.
     unread: Bytes,

@@ -38,8 +38,8 @@ pub enum SettingScope {
     Transaction,
 }
 
-/// SQL that switches off the timeouts of the role or database. They are meant for applications, and creating a slot can
-/// wait a long time for other transactions.
+/// SQL that switches off the timeouts of the role or database, which are meant for applications. It also lifts the bound on
+/// waits for locks, because creating a slot can wait a long time for other transactions.
 pub fn disable_timeouts_sql(scope: SettingScope) -> String {
     format!(
         "SELECT set_config(name, '0', {}) FROM unnest(ARRAY['statement_timeout', 'lock_timeout', \
@@ -149,7 +149,7 @@ async fn log_in(
     authenticate(backend, dsn, user).await?;
     loop {
         match backend.read_message_skipping_notices().await? {
-            Message::BackendKeyData(body) => backend.pid = body.process_id(),
+            Message::BackendKeyData(body) => backend.cancel_key = (body.process_id(), body.secret_key()),
             Message::ParameterStatus(_) => {}
             Message::ReadyForQuery(_) => return fetch_pid_and_detect_pooler(backend).await,
             Message::ErrorResponse(body) => {
@@ -171,7 +171,7 @@ async fn fetch_pid_and_detect_pooler(backend: &mut BackendConnection) -> Result<
         found: "an invalid reply to pg_backend_pid()".to_owned(),
         expected: "a process id",
     })?;
-    backend.is_pooled = pid != backend.pid;
+    backend.is_pooled = pid != backend.cancel_key.0;
     backend.pid = pid;
     Ok(())
 }

@@ -1,9 +1,10 @@
 //! Connects to PostgreSQL and logs in, for the source and for the shared store.
 
 pub mod backend;
+pub mod client;
 pub mod endpoint;
 mod error;
-pub mod handover;
+mod handover;
 pub mod login;
 mod pooler;
 

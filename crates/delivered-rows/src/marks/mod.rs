@@ -22,6 +22,7 @@ pub(crate) use replayed::insert_row_to_mark;
 use table::TableToMark;
 use tailpost_config::{BackfillConfig, MarksConfig, Pipeline, SourceConfig};
 use tailpost_core::event::SelectedAs;
+use tailpost_core::report::Diagnosis;
 use tailpost_source::{SourceError, TableError};
 use tailpost_table_access::{SqlDatabase, TableConnection, TableDescription, UpdateRules};
 
@@ -52,28 +53,36 @@ impl MarksContext {
         })
     }
 
-    async fn connect_in_any_role(&self) -> Result<MarkingConnection, SourceError> {
-        let mut marking = MarkingConnection {
-            connection: self.database.connect_to_tables().await?,
-            outboxes: Vec::new(),
-            prepared: HashMap::new(),
-            rules: HashMap::new(),
-        };
-        marking.list_outboxes().await?;
-        Ok(marking)
+    async fn connect(&self) -> Result<MarkingConnection, SourceError> {
+        MarkingConnection::on_primary(self.database.connect_to_tables().await?).await
     }
 
-    async fn connect(&self) -> Result<MarkingConnection, SourceError> {
-        let mut marking = self.connect_in_any_role().await?;
-        if marking
-            .connection
-            .may_receive_replicated_rows(&marking.outboxes)
-            .await?
-        {
-            return Err(TableError::MarksOnReplica.into());
+    async fn connect_and_wait_for_locks(&self) -> Result<MarkingConnection, SourceError> {
+        MarkingConnection::on_primary(self.database.connect_and_wait_for_locks().await?).await
+    }
+}
+
+/// Why a table's rows get no marks at present.
+enum MarkObstacle {
+    /// Somebody has locked the table. That passes by itself, and raises no alert.
+    Locked,
+    Fault(Diagnosis),
+}
+
+impl MarkObstacle {
+    fn new(error: &SourceError, explain: impl FnOnce(&SourceError) -> Diagnosis) -> Self {
+        if error.is_lock_timeout() {
+            Self::Locked
+        } else {
+            Self::Fault(explain(error))
         }
-        marking.connection.require_primary()?;
-        Ok(marking)
+    }
+
+    fn into_fault(self) -> Option<Diagnosis> {
+        match self {
+            Self::Locked => None,
+            Self::Fault(fault) => Some(fault),
+        }
     }
 }
 
@@ -88,6 +97,30 @@ struct MarkingConnection {
 }
 
 impl MarkingConnection {
+    async fn in_any_role(connection: TableConnection) -> Result<Self, SourceError> {
+        let mut marking = Self {
+            connection,
+            outboxes: Vec::new(),
+            prepared: HashMap::new(),
+            rules: HashMap::new(),
+        };
+        marking.list_outboxes().await?;
+        Ok(marking)
+    }
+
+    async fn on_primary(connection: TableConnection) -> Result<Self, SourceError> {
+        let mut marking = Self::in_any_role(connection).await?;
+        if marking
+            .connection
+            .may_receive_replicated_rows(&marking.outboxes)
+            .await?
+        {
+            return Err(TableError::MarksOnReplica.into());
+        }
+        marking.connection.require_primary()?;
+        Ok(marking)
+    }
+
     async fn list_outboxes(&mut self) -> Result<(), SourceError> {
         self.outboxes = self.connection.list_tables().await?;
         self.outboxes.retain(|table| table.selection == SelectedAs::Outbox);

@@ -15,7 +15,7 @@ use tokio_util::sync::CancellationToken;
 use super::recent::RecentMarks;
 use super::table::{BATCH_ROWS, TableToMark};
 use super::usual_status::UsualStatuses;
-use super::{MarkingConnection, RowMarker};
+use super::{MarkObstacle, MarkingConnection, RowMarker};
 use crate::paced_write::WrittenRows;
 use crate::round::VISIBILITY_DELAY;
 use crate::timestamp_ago;
@@ -25,7 +25,7 @@ const RETRY_DELAY: Duration = Duration::from_secs(5);
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(30);
 /// How long a connection is used. The next one reads the tables' definitions again.
 const CONNECTION_LIFETIME: Duration = Duration::from_secs(60);
-/// A query that waits longer is behind a migration, and rows that stay locked for longer are a fault.
+/// The time limit of a query. Rows that stay locked for longer are a fault.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long a mark waits for a table that is gone, or that the DSN's user cannot see.
 const MISSING_TABLE_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
@@ -47,6 +47,7 @@ struct NoteProgress {
     /// The marks that need none.
     done: DeliveryNote,
     written: u64,
+    has_locked_table: bool,
 }
 
 pub(super) struct PendingMarksWriter<'a> {
@@ -58,6 +59,8 @@ pub(super) struct PendingMarksWriter<'a> {
     statuses: UsualStatuses,
     /// The BLACKHOLE tables that have had events on this connection.
     without_rows: HashSet<String>,
+    /// When each locked table is tried again. An attempt delays the marks of the other tables.
+    locked_until: HashMap<String, Instant>,
     /// The result of the last check of all tables, and when a failed check is repeated; `None` before the first.
     verified: Option<(Result<(), Diagnosis>, Instant)>,
 }
@@ -71,6 +74,7 @@ impl<'a> PendingMarksWriter<'a> {
             recent: RecentMarks::new(marker.context.marks.max_pending_bytes / 16),
             statuses: UsualStatuses::default(),
             without_rows: HashSet::new(),
+            locked_until: HashMap::new(),
             verified: None,
         }
     }
@@ -88,6 +92,7 @@ impl<'a> PendingMarksWriter<'a> {
         let (mut fewest, mut idle_rounds) = (u64::MAX, 0);
         while idle_rounds < MAX_IDLE_ROUNDS {
             self.postponed.values_mut().for_each(|note| note.until = Instant::now());
+            self.locked_until.clear();
             match self.run_and_report_round(true).await {
                 Some(0) => break,
                 Some(pending) if pending < fewest => fewest = pending,
@@ -242,7 +247,10 @@ impl<'a> PendingMarksWriter<'a> {
         self.disconnect().await;
         let (context, begun) = (&self.marker.context, Instant::now());
         let marking = self.connect().await.map_err(|error| error.diagnosis())?;
-        let result = marking.verify_all_tables(context).await.into_iter().collect();
+        let mut verdicts = marking.verify_all_tables(context).await.into_iter();
+        let result = verdicts
+            .find_map(|verdict| verdict.err()?.into_fault())
+            .map_or(Ok(()), Err);
         self.verified = Some((result, Instant::now() + RETRY_DELAY.max(10 * begun.elapsed())));
         Ok(())
     }
@@ -255,17 +263,28 @@ impl<'a> PendingMarksWriter<'a> {
         for section in &note.sections {
             fault = self.mark_rows_of_section(section, &mut progress).await.or(fault);
         }
-        let NoteProgress { rest, done, written } = progress;
+        let NoteProgress {
+            rest,
+            done,
+            written,
+            has_locked_table,
+        } = progress;
         self.recent.remember(done);
         let done = note.mark_count() - rest.mark_count();
-        let since = self.postponed.remove(&id).map_or_else(Instant::now, |note| note.since);
+        let earlier = self.postponed.remove(&id).filter(|_| !has_locked_table);
+        let since = earlier.map_or_else(Instant::now, |note| note.since);
         if rest.mark_count() > 0 {
             let locked = || {
                 diagnosis!("some rows have been locked for a minute, or a trigger discards their UPDATE")
                     .with_remedy("end the long transaction, or change the trigger")
             };
             let fault = fault.or_else(|| (since.elapsed() > LOCK_TIMEOUT).then(locked));
-            let until = Instant::now() + (since.elapsed() / 4).min(MAX_RETRY_DELAY);
+            let delay = if has_locked_table {
+                RETRY_DELAY
+            } else {
+                since.elapsed() / 4
+            };
+            let until = Instant::now() + delay.min(MAX_RETRY_DELAY);
             self.postponed.insert(id, PostponedNote { since, until, fault });
         }
         if rest.mark_count() == 0 {
@@ -282,7 +301,10 @@ impl<'a> PendingMarksWriter<'a> {
 
     /// Returns the fault that keeps some marks pending, if there is one.
     async fn mark_rows_of_section(&mut self, section: &NoteSection, progress: &mut NoteProgress) -> Option<Diagnosis> {
+        let name = &section.table.name;
+        self.locked_until.retain(|_, until| *until > Instant::now());
         let mut table = match self.find_table(section).await {
+            _ if self.locked_until.contains_key(name) => Err(MarkObstacle::Locked),
             Ok(Some((table, Some(columns)))) => Ok((table, columns)),
             Ok(_) if self.without_rows.contains(&section.table.name) => return None,
             Ok(_) => {
@@ -290,7 +312,7 @@ impl<'a> PendingMarksWriter<'a> {
                     .update_report(|report| report.dropped += section.marks().count() as u64);
                 return None;
             }
-            Err(fault) => Err(fault),
+            Err(fault) => Err(MarkObstacle::Fault(fault)),
         };
         let mut refusal = None;
         for marks in Vec::from_iter(section.marks()).chunks(BATCH_ROWS) {
@@ -306,7 +328,7 @@ impl<'a> PendingMarksWriter<'a> {
                         (unmarked, progress.written) = (rows, progress.written + written.count);
                         refusal = written.refusal.map(|error| found.explain(&error)).or(refusal);
                     }
-                    Err(error) => table = Err(found.explain(&error)),
+                    Err(error) => table = Err(found.obstacle(&error)),
                 }
             }
             for (at, (row, outcome)) in marks.iter().enumerate() {
@@ -318,7 +340,13 @@ impl<'a> PendingMarksWriter<'a> {
                 note.add_mark(&section.table, section.times, row, outcome);
             }
         }
-        table.err().or(refusal)
+        if matches!(table, Err(MarkObstacle::Locked)) {
+            progress.has_locked_table = true;
+            self.locked_until
+                .entry(name.clone())
+                .or_insert(Instant::now() + RETRY_DELAY);
+        }
+        table.err().and_then(MarkObstacle::into_fault).or(refusal)
     }
 
     /// `None` if the section's marks have no table to go to, and no columns if that has lost one of them.

@@ -10,7 +10,7 @@ use tailpost_source::{SourceError, TableError};
 use tailpost_table_access::{RowWrite, SqlValue, TableConnection, mentions_column};
 
 use super::table::TableToMark;
-use super::{MarkingConnection, MarksContext};
+use super::{MarkObstacle, MarkingConnection, MarksContext};
 
 const SUBJECT: &str = "marks";
 /// The most tables that are examined together. Their rehearsal locks each of them, as an UPDATE does.
@@ -28,7 +28,14 @@ pub async fn check_marks(context: &MarksContext) -> Vec<Finding> {
         for (at, verdict) in marking.verify_all_tables(context).await.into_iter().enumerate() {
             match verdict {
                 Ok(()) => findings.extend(describe_table(&marking.prepared[&at])),
-                Err(reason) => findings.push(Finding::bad(SUBJECT, reason)),
+                Err(MarkObstacle::Fault(reason)) => findings.push(Finding::bad(SUBJECT, reason)),
+                Err(MarkObstacle::Locked) => {
+                    let text = format!(
+                        "`{}` is locked, so its marks cannot be checked",
+                        marking.outboxes[at].name
+                    );
+                    findings.push(Finding::warning(SUBJECT, text));
+                }
             }
         }
         marking.connection.close().await;
@@ -84,7 +91,8 @@ impl MarksContext {
                 SourceError::Table(TableError::NoKey { .. } | TableError::MarkChangesEvent { .. }) => Err(error),
                 _ => Ok(()),
             };
-            let mut marking = match self.connect_in_any_role().await {
+            let connecting = async { MarkingConnection::in_any_role(self.database.connect_to_tables().await?).await };
+            let mut marking = match connecting.await {
                 Ok(marking) => marking,
                 Err(error) => return keep_if_unsafe(error),
             };
@@ -103,7 +111,7 @@ impl MarksContext {
 
 impl MarkingConnection {
     /// For each table, whether it takes each mark from the DSN's user. A group that fails is examined again table by table.
-    pub(super) async fn verify_all_tables(&mut self, context: &MarksContext) -> Vec<Result<(), Diagnosis>> {
+    pub(super) async fn verify_all_tables(&mut self, context: &MarksContext) -> Vec<Result<(), MarkObstacle>> {
         let (all, mut verdicts, mut passed) = (Vec::from_iter(0..self.outboxes.len()), Vec::new(), HashSet::new());
         for group in with_progress("checking the marks", Vec::from_iter(all.chunks(GROUP_TABLES))) {
             self.read_rules_ahead(group).await;
@@ -125,13 +133,13 @@ impl MarkingConnection {
         context: &MarksContext,
         group: &[usize],
         passed: &mut HashSet<String>,
-    ) -> Result<(), Diagnosis> {
+    ) -> Result<(), MarkObstacle> {
         let (mut tables, mut updates) = (Vec::new(), Vec::new());
         for at in group {
             tables.push(
                 self.prepare_table(context, *at)
                     .await
-                    .map_err(|error| error.diagnosis())?,
+                    .map_err(|error| MarkObstacle::new(&error, Failure::diagnosis))?,
             );
         }
         for table in &tables {
@@ -139,17 +147,17 @@ impl MarkingConnection {
             for mark in table.marks.each() {
                 let values = mark.values(&stored.table, &table.rules, "error", jiff::Timestamp::now());
                 let checked = table.check_values(connection, &values, passed).await;
-                checked.map_err(|error| error.diagnosis())?;
+                checked.map_err(|error| MarkObstacle::Fault(error.diagnosis()))?;
                 let condition = format!("FALSE AND {}", mark.is_set_sql(&stored.table));
                 updates.push((&stored.table, RowWrite { values, condition }));
             }
             if !stored.table.is_readable {
                 let selected = stored.select_rows(connection, &stored.fingerprints, "FALSE").await;
-                selected.map_err(|error| table.explain(&error))?;
+                selected.map_err(|error| table.obstacle(&error))?;
             }
         }
         let rehearsed = self.connection.rehearse_updates(&updates).await;
-        rehearsed.map_err(|error| tables[0].explain(&error))
+        rehearsed.map_err(|error| tables[0].obstacle(&error))
     }
 }
 

@@ -88,7 +88,7 @@ impl MarksContext {
             if last == 0 {
                 return Ok(0);
             }
-            let mut marking = self.connect().await?;
+            let mut marking = self.connect_and_wait_for_locks().await?;
             let marked = self.mark_listed_rows(&mut marking, last).await;
             marking.connection.close().await;
             let waiting = marked?;
@@ -180,7 +180,7 @@ impl MarksContext {
     /// The rows that wait, unless the backfill's condition leaves them out.
     pub(crate) async fn scan_unmarked_rows(&self) -> Result<UnnotedRows, ReplayMarksError> {
         let usual = UsualStatuses::read(self).await?;
-        let mut marking = self.connect().await?;
+        let mut marking = self.connect_and_wait_for_locks().await?;
         let mut tables = Vec::new();
         for at in 0..marking.outboxes.len() {
             tables.push(marking.prepare_table(self, at).await?);

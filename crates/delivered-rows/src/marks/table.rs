@@ -13,7 +13,7 @@ use tailpost_table_access::{
     RowWrite, TableConnection, TableDescription, TableMark, TableMarks, UpdateRules, mentions_column,
 };
 
-use super::MarksContext;
+use super::{MarkObstacle, MarksContext};
 use crate::paced_write::WrittenRows;
 use crate::table::{FoundRow, StoredOutbox};
 
@@ -91,6 +91,10 @@ impl TableToMark {
             "run GRANT SELECT, UPDATE ({columns}) ON {} TO {ACCOUNT}",
             table.quoted
         ))
+    }
+
+    pub(super) fn obstacle(&self, error: &SourceError) -> MarkObstacle {
+        MarkObstacle::new(error, |error| self.explain(error))
     }
 
     fn mark_for(&self, outcome: &RowOutcome) -> Option<&TableMark> {

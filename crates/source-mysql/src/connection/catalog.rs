@@ -7,12 +7,15 @@ use tailpost_clients::mysql::client::MysqlClient;
 use tailpost_core::report::Failure;
 
 use super::server::quote_literal;
-use crate::error::MysqlError;
+use crate::error::{ER_LOCK_WAIT_TIMEOUT, MysqlError};
 
 /// MariaDB reads a file for each table in a query of the catalog, and the query has a time limit.
 const MAX_DESCRIBED: usize = 500;
 /// A statement locks all its tables until it has opened the last one.
 const MAX_OPENED: usize = 50;
+
+/// The codes for a lock timeout, and for the time limits of MySQL and MariaDB.
+const TIMEOUTS: [u16; 3] = [ER_LOCK_WAIT_TIMEOUT, 3024, 1969];
 
 pub(crate) type CatalogRows = Vec<Vec<Option<String>>>;
 
@@ -73,13 +76,21 @@ pub(crate) fn name_list_sql<'a>(names: impl Iterator<Item = &'a str>) -> String 
 }
 
 /// Opens the tables with all their columns, and reads no row. Returns the code with which the server refuses each table.
+/// Waits for an ALTER TABLE only while that statement commits.
 pub(crate) async fn open_tables(client: &mut MysqlClient, quoted: &[String]) -> Result<Vec<Option<u16>>, MysqlError> {
     let mut refusals = Vec::new();
     for chunk in quoted.chunks(MAX_OPENED) {
         let refusal = open_together(client, chunk).await?;
         for table in chunk.chunks(1) {
-            refusals.push(match refusal {
+            let refusal = match refusal {
                 Some(_) if chunk.len() > 1 => open_together(client, table).await?,
+                _ => refusal,
+            };
+            refusals.push(match refusal {
+                // This statement passes the locks that keep readers out. It too needs a privilege on the whole table.
+                Some(code) if TIMEOUTS.contains(&code) => {
+                    refusal_of(client, &format!("SHOW CREATE TABLE {}", table[0]), &[]).await?
+                }
                 _ => refusal,
             });
         }
@@ -89,10 +100,20 @@ pub(crate) async fn open_tables(client: &mut MysqlClient, quoted: &[String]) -> 
 
 async fn open_together(client: &mut MysqlClient, quoted: &[String]) -> Result<Option<u16>, MysqlError> {
     let probe = |table: &String| format!("(SELECT 1 FROM (SELECT * FROM {table} LIMIT 0) opened)");
-    let statement = format!("SELECT {}", Vec::from_iter(quoted.iter().map(probe)).join(", "));
-    match client.query("open the selected tables", &statement).await {
+    let statement = format!(
+        "/*M! SET STATEMENT lock_wait_timeout = 0 FOR */ SELECT /*+ MAX_EXECUTION_TIME(50) */ {}",
+        Vec::from_iter(quoted.iter().map(probe)).join(", ")
+    );
+    refusal_of(client, &statement, &TIMEOUTS).await
+}
+
+/// A transient error is no refusal, unless it is `expected`.
+async fn refusal_of(client: &mut MysqlClient, statement: &str, expected: &[u16]) -> Result<Option<u16>, MysqlError> {
+    match client.query("open the selected tables", statement).await {
         Ok(_) => Ok(None),
-        Err(MysqlClientError::Server { source, .. }) if !source.is_transient() => Ok(Some(source.code)),
+        Err(MysqlClientError::Server { source, .. }) if !source.is_transient() || expected.contains(&source.code) => {
+            Ok(Some(source.code))
+        }
         Err(error) => Err(error.into()),
     }
 }

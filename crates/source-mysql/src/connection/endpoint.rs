@@ -5,7 +5,6 @@ use std::sync::Arc;
 use rustls::ClientConfig;
 use tailpost_clients::mysql::MysqlClientError;
 use tailpost_clients::mysql::client::MysqlClient;
-use tailpost_clients::mysql::writer::MysqlWriter;
 use tailpost_clients::tls;
 use tailpost_config::{MysqlDsn, MysqlHost};
 use tailpost_core::report::{Diagnosis, Failure, diagnosis};
@@ -109,10 +108,6 @@ impl MysqlEndpoint {
             require_expected_galera_node(&ServerVariables::query(&mut client).await?, Some(node))?;
         }
         Ok(client)
-    }
-
-    pub(crate) async fn connect_writer(&self, uses_tls: bool) -> Result<MysqlWriter, MysqlClientError> {
-        MysqlWriter::connect(&self.dsn, &self.host, uses_tls).await
     }
 
     pub(crate) fn host(&self) -> &MysqlHost {

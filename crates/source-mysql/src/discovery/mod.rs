@@ -42,10 +42,7 @@ impl MysqlDiscovery {
         let (endpoint, mut client) = connected?;
         flavor_from_version(client.version())?;
         client
-            .query(
-                "limit the wait for locks",
-                "SET SESSION lock_wait_timeout = 5, time_zone = '+00:00'",
-            )
+            .query("set the connection's time zone", "SET SESSION time_zone = '+00:00'")
             .await?;
         if let Some(database) = &database {
             const NO_PRIVILEGE: u16 = 1044;

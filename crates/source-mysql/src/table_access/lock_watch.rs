@@ -15,9 +15,8 @@ use tailpost_table_access::TableDescription;
 use tokio::time::sleep;
 
 use crate::connection::endpoint::MysqlEndpoint;
-use crate::error::MysqlError;
+use crate::error::{ER_LOCK_WAIT_TIMEOUT, MysqlError};
 
-pub(crate) const ER_LOCK_WAIT_TIMEOUT: u16 = 1205;
 const ACTION: &str = "look for a migration that waits for the snapshot";
 /// Writers wait this long behind a migration on MariaDB. MySQL adds its shortest timeout, which is a second.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);

@@ -1,8 +1,11 @@
 //! Runs a query for as long as the server works on it.
 
+use tailpost_clients::mysql::MysqlClientError;
 use tailpost_clients::transport::ReadActivity;
+use tailpost_source::DatabaseError;
 use tailpost_source::progress::lost_answer::{MUTE_AFTER, RequestState, wait_until_answer_is_lost};
 use tailpost_table_access::QueryRow;
+use tokio::time::Instant;
 
 use super::{MysqlTableConnection, READ};
 use crate::connection::endpoint::MysqlEndpoint;
@@ -18,12 +21,29 @@ impl MysqlTableConnection {
         statement: &str,
         take: &mut (dyn FnMut(QueryRow) + Send),
     ) -> Result<(), MysqlError> {
-        let activity = self.client.read_activity();
+        let (activity, deadline) = (self.client.read_activity(), Instant::now() + self.lock_timeout);
+        // A long wait for a lock consists of short ones, because MySQL would go on waiting for a process that was killed.
+        let reading = async {
+            loop {
+                match self
+                    .client
+                    .for_each_row(READ, statement, take)
+                    .await
+                    .map_err(MysqlError::from)
+                {
+                    // The server locks the tables before it sends a row, and keeps the transaction. Its error is no progress.
+                    Err(error) if error.fault().is_lock_timeout && Instant::now() < deadline => {
+                        activity.has_read_since_last_call();
+                    }
+                    read => return read,
+                }
+            }
+        };
         let look = || look_at_request(&self.endpoint, &self.facts, &activity, statement);
         tokio::select! {
             biased; // an answer counts, even if it comes late
-            read = self.client.for_each_row(READ, statement, take) => Ok(read?),
-            () = wait_until_answer_is_lost(MUTE_AFTER, look) => Err(self.client.give_up_after(MUTE_AFTER).into()),
+            read = reading => read,
+            () = wait_until_answer_is_lost(MUTE_AFTER, look) => Err(MysqlClientError::Silent { silence: MUTE_AFTER }.into()),
         }
     }
 }

@@ -17,6 +17,7 @@ use jiff::tz::Offset;
 use lock_watch::MysqlLockWatch;
 use swap_watch::TableSwapDetector;
 use tailpost_backfill::LockWatch;
+use tailpost_clients::abandoned_query::DEFAULT_LOCK_TIMEOUT;
 use tailpost_clients::mysql::MysqlClientError;
 use tailpost_clients::mysql::client::MysqlClient;
 use tailpost_clients::mysql::writer::MysqlWriter;
@@ -52,12 +53,13 @@ const READ: &str = "read a table's rows";
 const COMMIT_POLL: Duration = Duration::from_millis(50);
 
 /// Values get the same text as in the binlog. READ COMMITTED keeps a write from locking the gaps between rows, into which
-/// the application inserts.
+/// the application inserts. A second is MySQL's shortest wait for a lock.
 const SETTINGS: [&str; 3] = [
     "SET NAMES utf8mb4",
     "SET SESSION time_zone = '+00:00', sql_mode = '', autocommit = 1, innodb_lock_wait_timeout = 1, \
-     sql_select_limit = 18446744073709551615, \
-     wait_timeout = 86400 /*!50708 , max_execution_time = 0 */ /*M! , max_statement_time = 0, innodb_lock_wait_timeout = 0 */",
+     lock_wait_timeout = 1, sql_select_limit = 18446744073709551615, \
+     wait_timeout = 86400 /*!50708 , max_execution_time = 0 */ /*M! , max_statement_time = 0, innodb_lock_wait_timeout = 0, \
+     lock_wait_timeout = 0 */",
     "SET SESSION TRANSACTION ISOLATION LEVEL READ COMMITTED",
 ];
 
@@ -69,6 +71,8 @@ pub(crate) struct MysqlTableConnection {
     facts: MysqlServerInfo,
     selector: ChangeSelector,
     swaps: TableSwapDetector,
+    /// How long a query is repeated after lock timeouts.
+    lock_timeout: Duration,
 }
 
 impl MysqlTableConnection {
@@ -96,6 +100,7 @@ impl MysqlTableConnection {
             endpoint,
             facts,
             swaps: TableSwapDetector::default(),
+            lock_timeout: Duration::ZERO,
         })
     }
 
@@ -165,13 +170,17 @@ impl SqlConnection for MysqlTableConnection {
         Ok(self.describe_tables().await?)
     }
 
+    async fn set_lock_timeout(&mut self, limit: Duration) -> Result<(), SourceError> {
+        self.lock_timeout = limit;
+        let statement = format!("SET SESSION lock_wait_timeout = {}", DEFAULT_LOCK_TIMEOUT.as_secs());
+        self.for_each_row(&statement, &mut drop).await
+    }
+
     async fn set_query_time_limit(&mut self, limit: Duration) -> Result<(), SourceError> {
-        let seconds = limit.as_secs();
-        let millis = limit.as_millis();
-        let statement = format!(
-            "SET SESSION lock_wait_timeout = {seconds} /*!50708 , max_execution_time = {millis} */ \
-             /*M! , max_statement_time = {seconds} */"
-        );
+        let statement = match self.facts.flavor {
+            Flavor::Mysql => format!("SET SESSION max_execution_time = {}", limit.as_millis()),
+            Flavor::Mariadb => format!("SET SESSION max_statement_time = {}", limit.as_secs()),
+        };
         Ok(self
             .client
             .query(READ, &statement)

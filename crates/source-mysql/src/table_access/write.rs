@@ -10,10 +10,9 @@ use tailpost_clients::mysql::writer::{MysqlParameter, MysqlWriter};
 use tailpost_source::SqlDialect;
 use tailpost_table_access::{HIDDEN_MESSAGE, RowWrite, SqlValue, TableDescription, WriteOutcome, zone_literal};
 
-use super::lock_watch::ER_LOCK_WAIT_TIMEOUT;
 use super::{MysqlTableConnection, SETTINGS};
 use crate::connection::server::{Flavor, parse_first_row_cell, quote_literal};
-use crate::error::MysqlError;
+use crate::error::{ER_LOCK_WAIT_TIMEOUT, MysqlError};
 
 const MARK: &str = "mark delivered rows";
 const DELETE: &str = "delete delivered rows";
@@ -138,7 +137,7 @@ impl MysqlTableConnection {
     }
 
     async fn connect_writer(&self) -> Result<MysqlWriter, MysqlClientError> {
-        let mut writer = self.endpoint.connect_writer(self.client.is_tls()).await?;
+        let mut writer = MysqlWriter::connect(&self.client).await?;
         for statement in SETTINGS.into_iter().chain([STRICT]) {
             writer.execute(MARK, statement, Vec::new()).await?;
         }

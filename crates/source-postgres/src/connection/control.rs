@@ -7,16 +7,15 @@ use tailpost_facts::RetainedLog;
 use bytes::Bytes;
 use futures_util::TryStreamExt;
 use rustls::ClientConfig;
+use tailpost_clients::abandoned_query::DEFAULT_LOCK_TIMEOUT;
+use tailpost_clients::postgres::client::{PostgresClient, limit_waits_sql};
 use tailpost_clients::postgres::endpoint::PostgresEndpoint;
-use tailpost_clients::postgres::handover::into_tokio_postgres;
 use tailpost_clients::postgres::login::{ConnectionKind, SettingScope, disable_timeouts_sql};
 use tailpost_clients::postgres::{PostgresClientError, login};
-use tailpost_clients::transport::ReadActivity;
 use tailpost_config::PostgresDsn;
 use tailpost_core::position::Lsn;
 use tailpost_core::report::{Diagnosis, diagnosis};
 use tailpost_source::progress::lost_answer::{MUTE_AFTER, RequestState, wait_until_answer_is_lost};
-use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 use tokio_postgres::config::TargetSessionAttrs;
 use tokio_postgres::error::SqlState;
@@ -30,21 +29,18 @@ pub(crate) const SLOTS_FOLLOW: u32 = 170_000;
 /// The line in the comment of each publication that tailpost has created. Servers store it, so it may never change.
 pub(crate) const CREATION_LINE: &str = "created by tailpost";
 
+/// Precedes statements that the start cannot do without. They wait for a migration, and no writer waits behind them.
+pub(crate) const WAIT_FOR_LOCKS: &str = "SET LOCAL lock_timeout = 0";
+
 /// The time limit for queries of settings and catalogs.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// An ordinary connection to one of the DSN's servers.
 #[derive(Debug)]
 pub struct ControlConnection {
-    client: Client,
-    /// The task that drives the connection. Its result says why the connection ended.
-    driver: JoinHandle<Result<(), tokio_postgres::Error>>,
+    client: PostgresClient,
     /// `server_version_num`, such as 170012.
     version: u32,
-    is_pooled: bool,
-    activity: ReadActivity,
-    /// The arguments for a second connection to the same server.
-    server: Box<(PostgresDsn, PostgresEndpoint, Arc<ClientConfig>)>,
 }
 
 /// A replication slot's row in `pg_replication_slots`.
@@ -133,21 +129,11 @@ impl ControlConnection {
         tls: &Arc<ClientConfig>,
     ) -> Result<Self, PostgresError> {
         let backend = login::connect(dsn, endpoint, tls, ConnectionKind::Ordinary).await?;
-        let is_pooled = backend.is_pooled;
-        let activity = ReadActivity::default();
-        let (client, connection) = into_tokio_postgres(backend, activity.clone())
-            .await
-            .map_err(|error| PostgresError::from_control_error("set up the SQL connection to PostgreSQL", error))?;
-        let mut control = Self {
-            client,
-            driver: tokio::spawn(connection),
-            version: 0,
-            is_pooled,
-            activity,
-            server: Box::new((dsn.clone(), endpoint.clone(), Arc::clone(tls))),
-        };
-        // A pooler may lend the session to other clients between our statements, so no setting is left in it.
-        if !is_pooled {
+        let server = (dsn.clone(), endpoint.clone(), Arc::clone(tls));
+        let client = PostgresClient::take_over(backend, server, DEFAULT_LOCK_TIMEOUT);
+        let client = wait_with_time_limit("set up the SQL connection to PostgreSQL", client).await?;
+        let mut control = Self { client, version: 0 };
+        if !control.is_behind_pooler() {
             control.disable_jit_and_timeouts().await?;
         }
         control.version = control.query_setting("server_version_num").await?.parse().unwrap_or(0);
@@ -158,22 +144,26 @@ impl ControlConnection {
     pub(crate) async fn disable_jit_and_timeouts(&self) -> Result<(), PostgresError> {
         // PostgreSQL overestimates the cost of recursive catalog queries, so JIT compilation would take longer than the
         // query.
-        let statements = format!("SET jit = off; {}", disable_timeouts_sql(SettingScope::Session));
+        let statements = format!(
+            "SET jit = off; {}; {}",
+            disable_timeouts_sql(SettingScope::Session),
+            limit_waits_sql(SettingScope::Session, DEFAULT_LOCK_TIMEOUT)
+        );
         wait_with_time_limit(
             "disable the role's timeouts for this connection",
-            self.client.batch_execute(&statements),
+            self.client.run(|client| client.batch_execute(&statements)),
         )
         .await
     }
 
     /// Whether a pooler stands between us and the server.
     pub(crate) fn is_behind_pooler(&self) -> bool {
-        self.is_pooled
+        self.client.is_pooled
     }
 
     /// Waits until the connection has ended, with the server's reason if it gave one. Cancel safe.
     pub(crate) async fn wait_until_closed(&mut self) -> Option<tokio_postgres::Error> {
-        (&mut self.driver).await.ok().and_then(Result::err)
+        self.client.wait_until_closed().await
     }
 
     pub(crate) async fn query_rows(
@@ -182,7 +172,7 @@ impl ControlConnection {
         sql: &str,
         parameters: &[&(dyn ToSql + Sync)],
     ) -> Result<Vec<Row>, PostgresError> {
-        wait_with_time_limit(action, self.client.query(sql, parameters)).await
+        wait_with_time_limit(action, self.client.run(|client| client.query(sql, parameters))).await
     }
 
     /// Like [`Self::query_rows`], but in one round trip instead of three, because the caller names the types. Use it for
@@ -193,18 +183,18 @@ impl ControlConnection {
         sql: &str,
         parameters: &[(&(dyn ToSql + Sync), Type)],
     ) -> Result<Vec<Row>, PostgresError> {
-        wait_with_time_limit(action, self.client.query_typed(sql, parameters)).await
+        wait_with_time_limit(action, self.client.run(|client| client.query_typed(sql, parameters))).await
     }
 
     /// Finds the statements by their text, because a pooler hides the server's process.
     async fn look_at_request(&self, statements: &str) -> Result<RequestState, PostgresError> {
         const ACTION: &str = "ask whether the server still runs a statement";
-        if self.activity.has_read_since_last_call() {
+        if self.client.activity.has_read_since_last_call() {
             return Ok(RequestState::Advances);
         }
         let sql = "SELECT wait_event_type FROM pg_stat_activity WHERE usename = session_user AND pid <> pg_backend_pid() \
                    AND wait_event_type IS DISTINCT FROM 'Client' AND starts_with($1, query)";
-        let (dsn, endpoint, tls) = &*self.server;
+        let (dsn, endpoint, tls) = self.client.server();
         let second = Self::connect(dsn, endpoint, tls).await?;
         let sessions = second
             .query_typed_rows(ACTION, sql, &[(&statements, Type::TEXT)])
@@ -214,12 +204,16 @@ impl ControlConnection {
     }
 
     /// Waits for the `answer` to these statements. Closes the connection if it is mute.
-    async fn wait_unless_mute<T>(&self, statements: &str, answer: impl Future<Output = T>) -> Result<T, PostgresError> {
+    async fn wait_unless_mute<'a, F: Future>(
+        &'a self,
+        statements: &str,
+        answer: impl FnOnce(&'a Client) -> F,
+    ) -> Result<F::Output, PostgresError> {
         tokio::select! {
             biased; // an answer counts, even if it comes late
-            answer = answer => Ok(answer),
+            answer = self.client.run(answer) => Ok(answer),
             () = wait_until_answer_is_lost(MUTE_AFTER, || self.look_at_request(statements)) => {
-                self.driver.abort();
+                self.client.close();
                 Err(PostgresError::Silent { silence: MUTE_AFTER })
             }
         }
@@ -228,7 +222,7 @@ impl ControlConnection {
     /// Runs statements without a client-side timeout.
     pub(crate) async fn execute(&self, action: &'static str, statements: &str) -> Result<(), PostgresError> {
         let result = self
-            .wait_unless_mute(statements, self.client.batch_execute(statements))
+            .wait_unless_mute(statements, |client| client.batch_execute(statements))
             .await?;
         result.map_err(|error| PostgresError::from_control_error(action, error))
     }
@@ -241,8 +235,8 @@ impl ControlConnection {
         statements: &str,
         take: &mut (dyn FnMut(Vec<Option<Bytes>>) + Send),
     ) -> Result<u64, PostgresError> {
-        let reading = async {
-            let mut answers = std::pin::pin!(self.client.simple_query_raw(statements).await?);
+        let reading = async |client: &Client| {
+            let mut answers = std::pin::pin!(client.simple_query_raw(statements).await?);
             let mut affected = 0;
             while let Some(answer) = answers.try_next().await? {
                 match answer {
@@ -415,9 +409,9 @@ impl ControlConnection {
     ) -> Result<bool, PostgresError> {
         // Otherwise the commit would hang while a synchronous standby is away. The statements are one transaction.
         let comment = format!("COMMENT ON PUBLICATION {} IS '{CREATION_LINE}'", quote_identifier(name));
-        let statements = format!("{statement}; {comment}; SET LOCAL synchronous_commit = local");
+        let statements = format!("{WAIT_FOR_LOCKS}; {statement}; {comment}; SET LOCAL synchronous_commit = local");
         match self
-            .wait_unless_mute(&statements, self.client.batch_execute(&statements))
+            .wait_unless_mute(&statements, |client| client.batch_execute(&statements))
             .await?
         {
             Ok(()) => Ok(true),
@@ -446,18 +440,16 @@ impl ControlConnection {
         const ACTION: &str = "create the replication slot";
         // A slot created on a standby cannot be synchronised to other standbys.
         let failover = failover && self.version >= SLOTS_FOLLOW && !self.is_in_recovery().await?;
-        // Otherwise the server would finish the slot after tailpost has ended. Windows refuses this setting.
-        const END_WITH_CLIENT: &str = "DO $$ BEGIN SET LOCAL client_connection_check_interval = '200ms'; \
-                                       EXCEPTION WHEN OTHERS THEN NULL; END $$";
         let statements = format!(
-            "{}; {END_WITH_CLIENT}; SELECT lsn::text FROM pg_create_logical_replication_slot({}, 'pgoutput'{})",
+            "{}; {}; SELECT lsn::text FROM pg_create_logical_replication_slot({}, 'pgoutput'{})",
             disable_timeouts_sql(SettingScope::Transaction),
+            limit_waits_sql(SettingScope::Transaction, Duration::ZERO),
             quote_literal(name),
             if failover { ", false, false, true" } else { "" }
         );
         // No timeout applies here, because the server waits until all currently open transactions end.
         let answers = self
-            .wait_unless_mute(&statements, self.client.simple_query(&statements))
+            .wait_unless_mute(&statements, |client| client.simple_query(&statements))
             .await?
             .map_err(|error| match error.code() {
                 Some(code) if *code == SqlState::DUPLICATE_OBJECT => {
@@ -486,12 +478,6 @@ impl ControlConnection {
         self.query_rows("drop the replication slot", &sql, &[&name])
             .await
             .map(drop)
-    }
-}
-
-impl Drop for ControlConnection {
-    fn drop(&mut self) {
-        self.driver.abort();
     }
 }
 

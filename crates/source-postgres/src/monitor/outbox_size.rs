@@ -15,7 +15,7 @@ use crate::error::PostgresError;
 const ACTION: &str = "read the sizes of the outbox tables";
 
 /// The query for outbox sizes, including partitions and child tables. A standby has no live row counts, so it uses the
-/// planner's estimate.
+/// planner's estimate. The size of a locked table is an estimate too, because to measure it would wait for the lock.
 const SIZES: &str = "
 WITH RECURSIVE family(schema, name, member) AS (
     SELECT n.nspname::text, c.relname::text, c.oid FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
@@ -25,7 +25,8 @@ WITH RECURSIVE family(schema, name, member) AS (
 )
 SELECT f.schema, f.name,
        sum(CASE WHEN pg_is_in_recovery() THEN greatest(c.reltuples, 0)::int8 ELSE pg_stat_get_live_tuples(c.oid) END)::int8,
-       coalesce(sum(pg_total_relation_size(c.oid)), 0)::int8
+       coalesce(sum(CASE WHEN c.oid IN (SELECT relation FROM pg_locks WHERE mode = 'AccessExclusiveLock')
+           THEN c.relpages * current_setting('block_size')::int8 ELSE pg_total_relation_size(c.oid) END), 0)::int8
 FROM family f JOIN pg_class c ON c.oid = f.member AND c.relkind = 'r' GROUP BY 1, 2 ORDER BY 1, 2";
 
 /// Reads the outbox sizes over a new connection to the first reachable server of the DSN.
@@ -47,7 +48,7 @@ async fn query_outbox_sizes(
     control: &ControlConnection,
     config: &config::PostgresSourceConfig,
 ) -> Result<Vec<OutboxSize>, PostgresError> {
-    // Reading a size waits for a table that a migration has locked, and would make the next migration wait in turn.
+    // A migration may begin during the query.
     // The setting is local, because a pooler may give this connection to the application next.
     control
         .execute(ACTION, "BEGIN READ ONLY; SET LOCAL lock_timeout = '100ms'")

@@ -9,10 +9,11 @@ use tailpost_source::select::ChangeSelector;
 use super::journal::AdoptionJournal;
 use crate::connection::control::{ControlConnection, column_value, first_cell};
 use crate::error::PostgresError;
+use crate::lock_free_sql::{expression_sql, published_tables_sql};
 use crate::pgoutput::relation::RelationName;
 
 /// From this version on a publication can leave out rows and columns, and have the tables of a schema.
-pub(super) const PARTS_OF_TABLES: u32 = 150_000;
+pub(crate) const PARTS_OF_TABLES: u32 = 150_000;
 /// From this version on a publication can have stored generated columns.
 pub(crate) const GENERATED_COLUMNS: u32 = 180_000;
 
@@ -54,10 +55,14 @@ impl PublicationFacts {
             "'{}'::text[]"
         };
         let lacks_generated = if control.version() >= GENERATED_COLUMNS {
-            "(pubupdate OR pubdelete) AND pubgencols = 'n' AND EXISTS (SELECT FROM pg_get_publication_tables(pubname::text) t \
+            &format!(
+                "(pubupdate OR pubdelete) AND pubgencols = 'n' AND EXISTS (SELECT FROM {} t \
                  JOIN pg_class c ON c.oid = t.relid JOIN pg_attribute a ON a.attrelid = c.oid WHERE attgenerated = 's' \
-                 AND attnum <> ALL (t.attrs::int2[]) AND (relreplident = 'f' OR EXISTS (SELECT FROM pg_index \
-                 WHERE indexrelid = pg_get_replica_identity_index(c.oid) AND attnum = ANY (indkey::int2[]))))"
+                 AND attnum <> ALL (t.attrs) AND (relreplident = 'f' OR EXISTS (SELECT FROM pg_index WHERE indrelid = c.oid \
+                 AND CASE relreplident WHEN 'd' THEN indisprimary WHEN 'i' THEN indisreplident END \
+                 AND indimmediate AND attnum = ANY (indkey::int2[]))))",
+                published_tables_sql(control.version(), "$1")
+            )
         } else {
             "false"
         };
@@ -124,13 +129,14 @@ pub(crate) struct PublishedTable {
 impl PublishedTable {
     pub(crate) async fn read(control: &ControlConnection, publication: &str) -> Result<PublishedTables, PostgresError> {
         const ACTION: &str = "read the publication's tables";
-        let parts = if control.version() >= PARTS_OF_TABLES {
-            "rowfilter, attnames::text[]"
-        } else {
-            "NULL::text, NULL::text[]"
-        };
-        let sql =
-            format!("SELECT schemaname::text, tablename::text, {parts} FROM pg_publication_tables WHERE pubname = $1");
+        let sql = format!(
+            "SELECT nspname::text, relname::text, CASE WHEN qual IS NOT NULL THEN {} END, CASE WHEN {} THEN \
+             ARRAY(SELECT attname::text FROM pg_attribute WHERE attrelid = relid AND attnum = ANY (attrs) ORDER BY attnum) END \
+             FROM {} t JOIN pg_class c ON c.oid = relid JOIN pg_namespace n ON n.oid = relnamespace",
+            expression_sql("qual", "relid"),
+            control.version() >= PARTS_OF_TABLES,
+            published_tables_sql(control.version(), "$1")
+        );
         let rows = control.query_rows(ACTION, &sql, &[&publication]).await?;
         rows.iter()
             .map(|row| {

@@ -66,7 +66,10 @@ impl<'a> PublicationCoverage<'a> {
     ) -> Result<Self, PostgresError> {
         let catalog = MatchedRelations::read(control, selector).await?;
         let has_partitions = catalog.tables.iter().any(|table| table.partitioned);
-        let ids = Vec::from_iter(catalog.tables.iter().map(|table| table.oid));
+        let is_outbox = |name: &RelationName| selector.table_role(&name.schema, &name.name) == Some(SelectedAs::Outbox);
+        let outboxes = (catalog.tables.iter())
+            .filter(|table| table.selected_own_or_ancestor_name(selector).is_some_and(is_outbox));
+        let ids = Vec::from_iter(outboxes.map(|table| table.oid));
         Ok(Self {
             unique_indexes: query_unique_indexes(control, &ids).await?,
             config,

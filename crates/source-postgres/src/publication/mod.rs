@@ -28,7 +28,7 @@ use self::admin_setup::check_can_create_publication;
 pub(crate) use self::catalog::query_catalog_fingerprint;
 use self::coverage::CaptureGap;
 pub(crate) use self::coverage::PublicationCoverage;
-use super::connection::control::ControlConnection;
+use super::connection::control::{ControlConnection, WAIT_FOR_LOCKS};
 use super::error::PostgresError;
 
 /// Creates the publication if it is missing, and refuses a start that would miss a selected table.
@@ -121,9 +121,8 @@ pub(crate) async fn add_tables_needing_no_copy(
             .is_some_and(|name| old_rows.is_backfilled_or_skipped(&name.schema, &name.name))
     });
     for table in &tables {
-        control
-            .execute("add the table to the publication", &coverage.add_table_statement(table))
-            .await?;
+        let statements = format!("{WAIT_FOR_LOCKS}; {}", coverage.add_table_statement(table));
+        control.execute("add the table to the publication", &statements).await?;
         tracing::info!(table = %table.name, "a new table was added to the publication");
     }
     if !tables.is_empty() {

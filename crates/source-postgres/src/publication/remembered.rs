@@ -10,16 +10,21 @@ use tailpost_source::table_coverage::renamed_outboxes::warn_former_outbox_is_not
 
 use crate::connection::control::{ControlConnection, column_value};
 use crate::error::PostgresError;
+use crate::lock_free_sql::published_tables_sql;
 
 const ACTION: &str = "list the former outboxes";
 /// Gives one row for each table, followed by one row for each of its ancestors.
-const SQL: &str = "WITH RECURSIVE family(id, member) AS (SELECT id, id FROM unnest($1::oid[]) id \
+fn remembered_tables_sql(version: u32) -> String {
+    format!(
+        "WITH RECURSIVE family(id, member) AS (SELECT id, id FROM unnest($1::oid[]) id \
      UNION SELECT id, inhparent FROM family JOIN pg_inherits ON inhrelid = member) \
      SELECT id, nspname::text, relname::text, coalesce(pg_partition_root(id)::oid, id) IN \
-     (SELECT coalesce(pg_partition_root(relid)::oid, relid) FROM pg_publication, \
-     pg_get_publication_tables(pubname::text) WHERE pubname = $2) \
+     (SELECT coalesce(pg_partition_root(relid)::oid, relid) FROM {} published) \
      FROM family JOIN pg_class c ON c.oid = member JOIN pg_namespace n ON n.oid = relnamespace \
-     WHERE relkind IN ('r', 'p') ORDER BY id, member <> id";
+     WHERE relkind IN ('r', 'p') ORDER BY id, member <> id",
+        published_tables_sql(version, "$2")
+    )
+}
 
 /// A table that the pipeline has read as an outbox, as the catalog has it now.
 pub(crate) struct RememberedOutbox {
@@ -43,7 +48,10 @@ impl RememberedOutbox {
         if ids.is_empty() {
             return Ok(tables);
         }
-        for row in control.query_rows(ACTION, SQL, &[&ids, &publication]).await? {
+        for row in control
+            .query_rows(ACTION, &remembered_tables_sql(control.version()), &[&ids, &publication])
+            .await?
+        {
             let id = column_value(&row, 0, ACTION)?;
             let schema = column_value(&row, 1, ACTION)?;
             let name = column_value(&row, 2, ACTION)?;

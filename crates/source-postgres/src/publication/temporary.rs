@@ -12,7 +12,7 @@ use tailpost_source::select::ChangeSelector;
 use super::check_can_create_publication;
 use super::coverage::{CaptureGap, PublicationCoverage};
 use super::journal::AdoptionJournal;
-use crate::connection::control::{ControlConnection, first_cell};
+use crate::connection::control::{ControlConnection, WAIT_FOR_LOCKS, first_cell};
 use crate::connection::server_choice::UsableServerSearch;
 use crate::error::PostgresError;
 
@@ -117,7 +117,7 @@ pub(crate) async fn empty_dev_publication(control: &ControlConnection, name: &st
     let tables: Option<String> = first_cell(&control.query_rows(ACTION, sql, &[&name]).await?, ACTION)?;
     let mut journal = AdoptionJournal::read(control, name).await?;
     journal.pending.clear();
-    let drop_tables = tables.map(|tables| format!("; ALTER PUBLICATION {name} DROP TABLE {tables}"));
+    let drop_tables = tables.map(|tables| format!("; {WAIT_FOR_LOCKS}; ALTER PUBLICATION {name} DROP TABLE {tables}"));
     control
         .execute(
             ACTION,

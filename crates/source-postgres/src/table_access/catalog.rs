@@ -27,6 +27,7 @@ const TIMESTAMPTZ: u32 = 1184;
 const ACTION: &str = "describe the selected tables";
 
 /// A default's row in `pg_depend` leads to the sequence of a serial column, and a column's row to that of an identity.
+/// Without a table's id, `pg_get_expr` takes no lock. Only a generated column's expression would need it.
 const TRAITS: &str = "
 SELECT c.oid, row_security_active(c.oid) AS hides_rows,
     (has_schema_privilege(c.relnamespace, 'USAGE') AND has_table_privilege(c.oid, 'SELECT')) IS TRUE AS is_granted,
@@ -38,7 +39,7 @@ SELECT c.oid, row_security_active(c.oid) AS hides_rows,
           WHERE i.indrelid = c.oid AND i.indisvalid AND i.indpred IS NULL
           AND pg_index_column_has_property(i.indexrelid, 1, 'orderable') IS NOT FALSE) AS indexed
 FROM pg_class c, LATERAL (
-    SELECT array_agg(a.attname::text) AS names, array_agg(pg_get_expr(f.adbin, f.adrelid)) AS defaults,
+    SELECT array_agg(a.attname::text) AS names, array_agg(CASE a.attgenerated WHEN '' THEN pg_get_expr(f.adbin, 0) END) AS defaults,
         array_agg(a.attname::text) FILTER (WHERE EXISTS (
             SELECT FROM pg_sequence s WHERE (s.seqincrement <> 1 OR s.seqcache > 1) AND s.seqrelid = ANY (ARRAY(
                 SELECT refobjid FROM pg_depend WHERE classid = 'pg_attrdef'::regclass AND objid = f.oid UNION ALL

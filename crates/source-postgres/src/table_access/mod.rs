@@ -15,11 +15,12 @@ use async_trait::async_trait;
 use jiff::tz::Offset;
 use lock_watch::PostgresLockWatch;
 use tailpost_backfill::LockWatch;
+use tailpost_clients::postgres::client::limit_waits_sql;
 use tailpost_clients::postgres::login::{SettingScope, disable_timeouts_sql};
 use tailpost_config as config;
 use tailpost_core::position::{Checkpoint, DatabaseKind, LogCoordinates, LogPosition, Position, RowsBeforeGap};
 use tailpost_source::select::ChangeSelector;
-use tailpost_source::{LogEnd, SourceError, SqlDialect, TableError};
+use tailpost_source::{DatabaseError, LogEnd, SourceError, SqlDialect, TableError};
 use tailpost_table_access::{
     Partitions, QueryRow, RowWrite, SqlConnection, SqlDatabase, TableConnection, TableDescription, TimeColumn,
     UpdateRules, WriteOutcome,
@@ -31,11 +32,14 @@ use super::connection::control::{ControlConnection, column_value, first_cell, pa
 use super::connection::server_choice::{ConnectedServer, UsableServerSearch};
 use super::error::PostgresError;
 use super::monitor::standby;
+use super::open_writers::{query_possibly_selected_oids, query_writer_xids};
 use super::publication::PublicationCoverage;
 use super::stream::starter::ReplicationStarter;
 
 const READ: &str = "read a table's rows";
 const COMMIT_POLL: Duration = Duration::from_millis(50);
+/// The queries of other tables wait this long behind a locked one.
+const SHORT_LOCK_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// Makes the operators of types such as `citext` visible. A key that is compared as text could use no index.
 const FIND_OPERATORS: &str = "
@@ -62,6 +66,7 @@ pub(crate) struct PostgresTableConnection {
     is_in_snapshot: bool,
     /// Zero if a query may take any time.
     query_time_limit: Duration,
+    lock_timeout: Duration,
     /// The answer to [`shapes_sql`] for each table just before the snapshot.
     shapes: HashMap<Arc<str>, QueryRow>,
 }
@@ -88,6 +93,7 @@ impl PostgresTableConnection {
             is_standby,
             is_in_snapshot: false,
             query_time_limit: Duration::ZERO,
+            lock_timeout: SHORT_LOCK_TIMEOUT,
             shapes: HashMap::new(),
         }
     }
@@ -105,9 +111,10 @@ impl PostgresTableConnection {
             .map(|(name, value)| format!("SET LOCAL {name} = '{value}'; "))
             .collect();
         let timeouts = disable_timeouts_sql(SettingScope::Transaction);
+        let waits = limit_waits_sql(SettingScope::Transaction, self.lock_timeout);
         let limit = format!("SET LOCAL statement_timeout = {}", self.query_time_limit.as_millis());
         // The server computes the rows that OFFSET leaves out.
-        format!("{settings}{timeouts} OFFSET 100; {limit}; {FIND_OPERATORS} OFFSET 1")
+        format!("{settings}{timeouts} OFFSET 100; {waits} OFFSET 1; {limit}; {FIND_OPERATORS} OFFSET 1")
     }
 
     async fn query_rows(&self, statement: &str, take: &mut (dyn FnMut(QueryRow) + Send)) -> Result<(), PostgresError> {
@@ -158,6 +165,11 @@ impl SqlConnection for PostgresTableConnection {
         Ok(catalog::list_selected_tables(&self.control, &self.starter.config, &self.database).await?)
     }
 
+    async fn set_lock_timeout(&mut self, limit: Duration) -> Result<(), SourceError> {
+        self.lock_timeout = limit;
+        Ok(())
+    }
+
     async fn set_query_time_limit(&mut self, limit: Duration) -> Result<(), SourceError> {
         self.query_time_limit = limit;
         Ok(())
@@ -201,19 +213,18 @@ impl SqlConnection for PostgresTableConnection {
     }
 
     async fn wait_for_open_transactions(&mut self) -> Result<(), SourceError> {
-        const ACTION: &str = "wait for the open transactions";
         // A standby shows each transaction as soon as it has replayed it.
         if self.is_standby {
             return Ok(());
         }
-        let own = self
-            .control
-            .query_rows(ACTION, "SELECT pg_current_xact_id()::text", &[])
-            .await?;
-        let own: String = first_cell(&own, ACTION)?;
-        let are_over = "SELECT pg_snapshot_xmin(pg_current_snapshot()) >= $1::text::xid8";
-        while !first_cell::<bool>(&self.control.query_rows(ACTION, are_over, &[&own]).await?, ACTION)? {
+        let selector = ChangeSelector::for_postgres(&self.starter.config);
+        let coverage = PublicationCoverage::read(&self.control, &self.starter.config, &selector).await?;
+        let tables = query_possibly_selected_oids(&self.control, coverage.selected_table_ids(), &selector).await?;
+        let mut awaited = query_writer_xids(&self.control, &tables, false).await?;
+        while !awaited.is_empty() {
             sleep(COMMIT_POLL).await;
+            let open = query_writer_xids(&self.control, &tables, false).await?;
+            awaited.retain(|xid| open.contains(xid));
         }
         Ok(())
     }
@@ -341,7 +352,7 @@ impl SqlConnection for PostgresTableConnection {
             .run_write(write::MARK, updates.iter().map(explain), Offset::UTC, &mut drop)
             .await
         {
-            Err(error) if !write::has_given_way(&error) => Err(error.into()),
+            Err(error) if !error.fault().is_lock_timeout => Err(error.into()),
             _ => Ok(()),
         }
     }

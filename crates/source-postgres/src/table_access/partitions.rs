@@ -218,7 +218,7 @@ impl Partitions for PostgresTableConnection {
                 .execute(ACTION, &format!("COMMENT ON TABLE {name} IS {own_comment}"))
                 .await?;
         }
-        control.execute(ACTION, "RESET lock_timeout").await?;
+        control.disable_jit_and_timeouts().await?;
         Ok(detached.map(|()| partition.attachment = PartitionAttachment::Detached)?)
     }
 

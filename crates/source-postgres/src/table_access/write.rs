@@ -3,15 +3,15 @@
 
 use jiff::tz::Offset;
 use tailpost_clients::postgres::PostgresClientError;
-use tailpost_source::SqlDialect;
+use tailpost_source::{DatabaseError, SqlDialect};
 use tailpost_table_access::{
     HIDDEN_MESSAGE, QueryRow, RowWrite, TableDescription, UpdateRules, WriteOutcome, zone_literal,
 };
-use tokio_postgres::error::SqlState;
 
 use super::PostgresTableConnection;
 use crate::connection::control::column_value;
 use crate::error::PostgresError;
+use crate::lock_free_sql::expression_sql;
 
 pub(super) const MARK: &str = "mark delivered rows";
 
@@ -21,21 +21,27 @@ const CONSTRAINT_ERRORS: &str = "23";
 
 /// Each row is a kind of rule, a name, a text and the place of its table, from 1. A partition can have rules of its own. 16 is the bit of UPDATE in a
 /// trigger's type.
-const UPDATE_RULES: &str = "
+fn update_rules_sql() -> String {
+    format!("
 SELECT rules.*, place FROM unnest($1::text[]) WITH ORDINALITY wanted(name, place), LATERAL (
-WITH family AS (SELECT wanted.name::regclass::oid AS id UNION SELECT relid FROM pg_partition_tree(wanted.name::regclass)),
+WITH RECURSIVE family(id) AS (SELECT wanted.name::regclass::oid UNION SELECT inhrelid FROM pg_inherits JOIN family ON inhparent = id),
     columns AS (SELECT * FROM pg_attribute WHERE attrelid = wanted.name::regclass AND attnum > 0 AND NOT attisdropped)
 SELECT 'length', attname::text, (greatest(atttypmod, typtypmod) - 4)::text FROM columns JOIN pg_type t ON t.oid = atttypid
-    WHERE ARRAY[atttypid, typbasetype] && '{varchar,bpchar}'::regtype[]::oid[] AND greatest(atttypmod, typtypmod) > 4
+    WHERE ARRAY[atttypid, typbasetype] && '{{varchar,bpchar}}'::regtype[]::oid[] AND greatest(atttypmod, typtypmod) > 4
 UNION SELECT 'constraint', 'NOT NULL', quote_ident(attname) || ' IS NOT NULL' FROM columns WHERE attnotnull
-UNION SELECT 'constraint', conname::text, pg_get_expr(conbin, conrelid) FROM pg_constraint
+UNION SELECT 'constraint', conname::text, {check} FROM pg_constraint
     WHERE contype = 'c' AND conrelid = wanted.name::regclass
-UNION SELECT 'partitioning', '', pg_get_partkeydef(partrelid) FROM pg_partitioned_table JOIN family ON partrelid = id
+UNION SELECT 'partitioning', '', concat_ws(', ', {partition_key}, (SELECT string_agg(quote_ident(attname), ', ') FROM pg_attribute
+    WHERE attrelid = id AND attnum = ANY (partattrs::int2[]))) FROM pg_partitioned_table JOIN family ON partrelid = id
 UNION SELECT 'trigger', tgname::text, '' FROM pg_trigger JOIN family ON tgrelid = id
     WHERE NOT tgisinternal AND tgenabled IN ('O', 'A') AND tgtype & 16 <> 0
 UNION SELECT 'publication', pubname::text, '' FROM pg_publication WHERE pubname <> $2
     AND (puballtables OR oid IN (SELECT prpubid FROM pg_publication_rel JOIN family ON prrelid = id))
-) rules";
+) rules",
+        check = expression_sql("conbin", "conrelid"),
+        partition_key = expression_sql("partexprs", "partrelid"),
+    )
+}
 
 /// A DELETE cannot skip locked rows, because that needs the privilege UPDATE.
 pub(super) fn write_sql(table: &TableDescription, write: &RowWrite) -> String {
@@ -48,10 +54,6 @@ pub(super) fn write_sql(table: &TableDescription, write: &RowWrite) -> String {
          RETURNING 1",
         write.assignments_sql(table, |value| value.to_literal(SqlDialect::Postgres))
     )
-}
-
-pub(super) fn has_given_way(error: &PostgresError) -> bool {
-    (error.as_server_error()).is_some_and(|error| error.code == SqlState::LOCK_NOT_AVAILABLE.code())
 }
 
 /// Whether one of the rows is the cause. If so, this removes the texts that can show its values.
@@ -101,7 +103,7 @@ impl PostgresTableConnection {
         let written = self.run_write(action, statements, zone, &mut |_| updated += 1).await;
         match written {
             Ok(deleted) => Ok(WriteOutcome::Rows(if is_delete { deleted } else { updated })),
-            Err(error) if has_given_way(&error) => Ok(WriteOutcome::GaveWay),
+            Err(error) if error.fault().is_lock_timeout => Ok(WriteOutcome::GaveWay),
             Err(mut error) => {
                 if hide_row_in_refusal(&mut error) {
                     return Ok(WriteOutcome::Refused(Box::new(error.into())));
@@ -120,7 +122,7 @@ impl PostgresTableConnection {
         let mut all = vec![UpdateRules::default(); tables.len()];
         for row in self
             .control
-            .query_rows(ACTION, UPDATE_RULES, &[&names, &self.starter.config.publication])
+            .query_rows(ACTION, &update_rules_sql(), &[&names, &self.starter.config.publication])
             .await?
         {
             let index = usize::try_from(column_value::<i64>(&row, 3, ACTION)? - 1).ok();

@@ -21,6 +21,8 @@ pub struct Fault {
     pub has_whole_remedy: bool,
     /// Whether the server has refused a query for lack of a right on its table.
     pub is_table_denied: bool,
+    /// Whether the server has ended a statement that waited for a lock.
+    pub is_lock_timeout: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -47,6 +49,7 @@ impl Fault {
             shows_only_in_stream: false,
             has_whole_remedy: false,
             is_table_denied: false,
+            is_lock_timeout: false,
         }
     }
 

@@ -97,6 +97,11 @@ impl SourceError {
         }
     }
 
+    /// Whether somebody else's lock has ended the statement. The connection stays usable, and a later attempt can succeed.
+    pub fn is_lock_timeout(&self) -> bool {
+        self.fault().is_lock_timeout
+    }
+
     pub fn remedies(&self) -> Remedies {
         match self {
             Self::Database(error) => error.remedies(),

@@ -23,6 +23,8 @@ use tokio::time::timeout;
 
 /// How long one operation may take, including its connection.
 const OPERATION_TIMEOUT: Duration = Duration::from_secs(30);
+/// No event waits for a save, so a store sits out a backup's short lock in silence.
+const LOCK_TIMEOUT: Duration = Duration::from_secs(20);
 
 fn no_primary() -> Diagnosis {
     diagnosis!("each server is read-only, expected a primary").with_remedy("correct `dsn`")

@@ -12,7 +12,7 @@ use tailpost_core::delivery::{DeliveryError, DeliveryErrorKind};
 use tailpost_core::report::finding::Finding;
 use tailpost_core::report::{Failure, diagnosis};
 
-use super::{DocumentCollection, SharedStoreBackend, StoreContent, no_delete, no_primary, other_table};
+use super::{DocumentCollection, LOCK_TIMEOUT, SharedStoreBackend, StoreContent, no_delete, no_primary, other_table};
 
 const COLUMNS: &str = "(pipeline varchar(63) NOT NULL, kind varchar(32) NOT NULL, id bigint NOT NULL, owner varchar(64), \
                        document longtext, PRIMARY KEY (pipeline, kind, id)) \
@@ -256,6 +256,7 @@ async fn connect_if_writable(
     for setting in SETTINGS {
         client.query(ACTION, setting).await?;
     }
+    client.set_lock_timeout(LOCK_TIMEOUT).await?;
     Ok(is_primary(&mut client).await?.then_some(client))
 }
 

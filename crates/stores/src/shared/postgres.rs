@@ -2,24 +2,21 @@
 
 use std::fmt::Write;
 
-use tailpost_clients::postgres::backend::BackendConnection;
+use tailpost_clients::postgres::client::PostgresClient;
 use tailpost_clients::postgres::endpoint::PostgresEndpoint;
-use tailpost_clients::postgres::handover::into_tokio_postgres;
 use tailpost_clients::postgres::login::ConnectionKind;
 use tailpost_clients::postgres::{PostgresClientError, login};
 use tailpost_clients::tls;
-use tailpost_clients::transport::ReadActivity;
 use tailpost_config::{PostgresDsn, StateTable};
 use tailpost_core::delivery::DeliveryError;
 use tailpost_core::report::error_text::error_chain;
 use tailpost_core::report::finding::Finding;
 use tailpost_core::report::{Failure, diagnosis};
+use tokio_postgres::Row;
 use tokio_postgres::error::SqlState;
 use tokio_postgres::types::{FromSqlOwned, ToSql, Type};
-use tokio_postgres::{Client, Row};
-use tokio_util::task::AbortOnDropHandle;
 
-use super::{DocumentCollection, SharedStoreBackend, StoreContent, no_delete, no_primary, other_table};
+use super::{DocumentCollection, LOCK_TIMEOUT, SharedStoreBackend, StoreContent, no_delete, no_primary, other_table};
 
 const GRANT: &str =
     "grant the user CREATE on the table's schema, or create the table and grant SELECT, INSERT, UPDATE and DELETE";
@@ -32,8 +29,7 @@ const DURABLE: &str = "CASE current_setting('synchronous_commit') WHEN 'off' \
 
 #[derive(Debug)]
 pub(super) struct PostgresStoreBackend {
-    client: Client,
-    _connection: AbortOnDropHandle<Result<(), tokio_postgres::Error>>,
+    client: PostgresClient,
     /// The table's name for statements.
     table: String,
     pipeline: String,
@@ -46,17 +42,11 @@ type Parameter<'a> = (&'a (dyn ToSql + Sync), Type);
 
 impl PostgresStoreBackend {
     pub(super) async fn connect(dsn: &PostgresDsn, table: &StateTable, pipeline: &str) -> Result<Self, DeliveryError> {
-        let (client, connection) =
-            into_tokio_postgres(Box::pin(connect_to_primary(dsn)).await?, ReadActivity::default())
-                .await
-                .map_err(to_delivery_error)?;
-        let connection = AbortOnDropHandle::new(tokio::spawn(connection));
-        let is_utf8 = client
-            .query_typed("SELECT current_setting('server_encoding') = 'UTF8'", &[])
-            .await;
+        let client = Box::pin(connect_to_primary(dsn)).await?;
+        let sql = "SELECT current_setting('server_encoding') = 'UTF8'";
+        let is_utf8 = client.run(|client| client.query_typed(sql, &[])).await;
         Ok(Self {
             client,
-            _connection: connection,
             table: table.quoted_name('"'),
             pipeline: pipeline.to_owned(),
             schema: table.schema.clone(),
@@ -79,11 +69,15 @@ impl PostgresStoreBackend {
         text
     }
 
+    async fn query_typed(&self, sql: &str, parameters: &[Parameter<'_>]) -> Result<Vec<Row>, tokio_postgres::Error> {
+        self.client.run(|client| client.query_typed(sql, parameters)).await
+    }
+
     /// Runs a statement in which `$1` is the pipeline and `$2` is `kind`. Returns `None` if the table is missing.
     async fn query(&self, sql: &str, kind: &str, more: &[Parameter<'_>]) -> Result<Option<Vec<Row>>, DeliveryError> {
         let own: [Parameter<'_>; 2] = [(&self.pipeline, Type::TEXT), (&kind, Type::TEXT)];
         let sql = sql.replace("<durable>", DURABLE).replace("<table>", &self.table);
-        match self.client.query_typed(&sql, &[&own[..], more].concat()).await {
+        match self.query_typed(&sql, &[&own[..], more].concat()).await {
             Err(error) if error.code() == Some(&SqlState::UNDEFINED_TABLE) => Ok(None),
             rows => rows.map(Some).map_err(to_delivery_error),
         }
@@ -100,7 +94,7 @@ impl PostgresStoreBackend {
             return Ok(Some(rows));
         }
         let create = format!("CREATE TABLE IF NOT EXISTS {} {COLUMNS}", self.table);
-        self.client.batch_execute(&create).await.map_err(to_delivery_error)?;
+        self.query_typed(&create, &[]).await.map_err(to_delivery_error)?;
         let rows = self.query(sql, kind, more).await?;
         rows.map(Some)
             .ok_or_else(|| DeliveryError::unavailable("the table was dropped".to_owned()))
@@ -111,7 +105,6 @@ impl SharedStoreBackend for PostgresStoreBackend {
     async fn check_retention_settings(&mut self, content: StoreContent) -> Result<Vec<Finding>, DeliveryError> {
         let sql = "SELECT WHERE NOT has_table_privilege(to_regclass($1), 'DELETE')";
         let rows = self
-            .client
             .query_typed(sql, &[(&self.table, Type::TEXT)])
             .await
             .map_err(to_delivery_error)?;
@@ -125,7 +118,6 @@ impl SharedStoreBackend for PostgresStoreBackend {
         let sql = "SELECT coalesce(has_table_privilege(to_regclass($1), 'INSERT'), \
                    has_schema_privilege(coalesce($2, current_schema()), 'CREATE'), false)";
         let rows = self
-            .client
             .query_typed(sql, &[(&self.table, Type::TEXT), (&self.schema, Type::TEXT)])
             .await;
         if first_column_values::<bool>(Some(rows.map_err(to_delivery_error)?))? == [true] {
@@ -242,7 +234,7 @@ impl SharedStoreBackend for PostgresStoreBackend {
 }
 
 /// Logs in to the first of the DSN's servers that can be written to.
-async fn connect_to_primary(dsn: &PostgresDsn) -> Result<BackendConnection, DeliveryError> {
+async fn connect_to_primary(dsn: &PostgresDsn) -> Result<PostgresClient, DeliveryError> {
     let tls = tls::client_config(&dsn.ssl, tls::LIBPQ).map_err(|error| DeliveryError::refused(error.diagnosis()))?;
     let mut last = no_primary();
     for endpoint in PostgresEndpoint::list_from_dsn(dsn) {
@@ -254,7 +246,10 @@ async fn connect_to_primary(dsn: &PostgresDsn) -> Result<BackendConnection, Deli
             Ok::<_, PostgresClientError>((!rows.is_empty()).then_some(backend))
         };
         match writable.await {
-            Ok(Some(backend)) => return Ok(backend),
+            Ok(Some(backend)) => {
+                let client = PostgresClient::take_over(backend, (dsn.clone(), endpoint, tls), LOCK_TIMEOUT);
+                return client.await.map_err(to_delivery_error);
+            }
             Ok(None) => {}
             Err(error) if error.is_transient() => last = error.diagnosis(),
             Err(error) => return Err(DeliveryError::refused(error.diagnosis())),

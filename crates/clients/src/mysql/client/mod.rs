@@ -5,6 +5,7 @@
 //! that fail to decompress, and do not report checksums. The binlog stream and all SQL statements use this client, so
 //! they get the same TLS settings and privileges.
 
+mod kill;
 mod login;
 
 use std::collections::HashMap;
@@ -19,11 +20,13 @@ use tailpost_config::{MysqlDsn, MysqlHost};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;
 
+pub(super) use self::kill::MysqlServer;
 use super::error::MysqlClientError;
 use super::packet::{
     HEADER_BYTES, MAX_PAYLOAD, MysqlServerError, MysqlTextRow, encode_packets, parse_column_name, parse_raw_row,
     parse_text_row, payload_len, read_length_encoded_int,
 };
+use crate::abandoned_query::{DEFAULT_LOCK_TIMEOUT, cancel_if_abandoned};
 use crate::password;
 use crate::password::{MYSQL_ACCESS_DENIED, PasswordError};
 use crate::transport::{ReadActivity, Transport};
@@ -31,6 +34,7 @@ use crate::transport::{ReadActivity, Transport};
 const DEFAULT_CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Timeout for an SQL statement that reads no table of the application.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(60);
+const SILENT: MysqlClientError = MysqlClientError::Silent { silence: QUERY_TIMEOUT };
 /// Idle time before TCP keep-alive probes start. They let the kernel detect a dead connection while we are not reading.
 const KEEPALIVE_IDLE: Duration = Duration::from_secs(30);
 /// Size of the largest event that a server can send.
@@ -39,7 +43,7 @@ const MAX_PACKET: u32 = 1 << 30;
 const COM_QUIT: u8 = 0x01;
 const COM_QUERY: u8 = 0x03;
 
-/// A logged-in connection.
+/// A logged-in connection, which follows the rule of [`crate::abandoned_query`].
 #[derive(Debug)]
 pub struct MysqlClient {
     transport: Transport,
@@ -49,7 +53,10 @@ pub struct MysqlClient {
     version: String,
     connection_id: u32,
     activity: ReadActivity,
-    is_given_up: bool,
+    /// Whether an answer is outstanding. If its query was abandoned, all further ones fail, because they would get that answer.
+    awaits_answer: bool,
+    pub(super) server: Arc<MysqlServer>,
+    kills_abandoned_queries: bool,
 }
 
 /// The socket of a connection that has requested the binlog. The caller now reads its packets directly.
@@ -74,9 +81,14 @@ impl MysqlClient {
         Box::pin(async move {
             let given = dsn.connect_timeout.filter(|limit| !limit.is_zero());
             let limit = given.unwrap_or(DEFAULT_CONNECT_TIMEOUT);
+            let server = Arc::new(MysqlServer {
+                dsn: dsn.clone(),
+                host: host.clone(),
+                tls: Arc::clone(tls),
+            });
             let dsn = password::resolve_mysql_password(dsn, host).await?;
             match (
-                timeout(limit, Self::connect_without_timeout(&dsn, host, tls)).await,
+                timeout(limit, Self::connect_without_timeout(&dsn, server)).await,
                 &dsn.auth,
             ) {
                 (Ok(Err(MysqlClientError::Server { source, .. })), Some(auth))
@@ -93,11 +105,9 @@ impl MysqlClient {
         })
     }
 
-    async fn connect_without_timeout(
-        dsn: &MysqlDsn,
-        host: &MysqlHost,
-        tls: &Arc<ClientConfig>,
-    ) -> Result<Self, MysqlClientError> {
+    /// `dsn` has the present password.
+    async fn connect_without_timeout(dsn: &MysqlDsn, server: Arc<MysqlServer>) -> Result<Self, MysqlClientError> {
+        let MysqlServer { host, tls, .. } = &*server;
         let connecting = |source| MysqlClientError::Connect {
             address: host.to_string(),
             source,
@@ -117,9 +127,21 @@ impl MysqlClient {
             version: String::new(),
             connection_id: 0,
             activity: ReadActivity::default(),
-            is_given_up: false,
+            awaits_answer: false,
+            server: Arc::clone(&server),
+            kills_abandoned_queries: false,
         };
-        client.log_in(dsn, host, tls).await
+        let mut client = client.log_in(dsn, host, tls).await?;
+        client.set_lock_timeout(DEFAULT_LOCK_TIMEOUT).await?;
+        client.kills_abandoned_queries = true;
+        Ok(client)
+    }
+
+    /// Bounds the waits for the locks of tables and rows, in whole seconds.
+    pub async fn set_lock_timeout(&mut self, limit: Duration) -> Result<(), MysqlClientError> {
+        let seconds = limit.as_secs();
+        let statement = format!("SET SESSION lock_wait_timeout = {seconds}, innodb_lock_wait_timeout = {seconds}");
+        self.query("limit the wait for locks", &statement).await.map(drop)
     }
 
     /// The version that the server reports, such as `8.4.3` or `10.11.6-MariaDB-log`.
@@ -129,12 +151,6 @@ impl MysqlClient {
 
     pub fn read_activity(&self) -> ReadActivity {
         self.activity.clone()
-    }
-
-    /// Makes all further statements fail, because they could get the late answer to this one.
-    pub fn give_up_after(&mut self, silence: Duration) -> MysqlClientError {
-        self.is_given_up = true;
-        MysqlClientError::Silent { silence }
     }
 
     pub fn is_tls(&self) -> bool {
@@ -183,23 +199,37 @@ impl MysqlClient {
         action: &'static str,
         statement: &str,
     ) -> Result<(Vec<String>, Vec<MysqlTextRow>), MysqlClientError> {
-        timeout(QUERY_TIMEOUT, self.query_without_timeout(action, statement))
-            .await
-            .unwrap_or_else(|_| Err(self.give_up_after(QUERY_TIMEOUT)))
+        let querying = self.exchange(statement, async |client| {
+            let (names, mut rows) = (client.begin_query(action, statement).await?, Vec::new());
+            while let Some(packet) = client.read_row_packet(action, &names).await? {
+                rows.push(
+                    parse_text_row(&packet, names.len() as u64)
+                        .ok_or_else(|| malformed_packet_error("a result row"))?,
+                );
+            }
+            Ok((names, rows))
+        });
+        timeout(QUERY_TIMEOUT, querying).await.unwrap_or(Err(SILENT))
     }
 
-    async fn query_without_timeout(
+    /// Runs `work`, which sends the statement and reads its whole answer.
+    async fn exchange<T>(
         &mut self,
-        action: &'static str,
         statement: &str,
-    ) -> Result<(Vec<String>, Vec<MysqlTextRow>), MysqlClientError> {
-        let (names, mut rows) = (self.begin_query(action, statement).await?, Vec::new());
-        while let Some(packet) = self.read_row_packet(action, &names).await? {
-            rows.push(
-                parse_text_row(&packet, names.len() as u64).ok_or_else(|| malformed_packet_error("a result row"))?,
-            );
-        }
-        Ok((names, rows))
+        work: impl AsyncFnOnce(&mut Self) -> Result<T, MysqlClientError>,
+    ) -> Result<T, MysqlClientError> {
+        let (server, id, kills) = (
+            Arc::clone(&self.server),
+            self.connection_id,
+            self.kills_abandoned_queries,
+        );
+        let answer = if kills {
+            cancel_if_abandoned(work(self), || server.kill_query(id, statement)).await
+        } else {
+            work(self).await
+        };
+        self.awaits_answer &= !matches!(answer, Ok(_) | Err(MysqlClientError::Server { .. }));
+        answer
     }
 
     /// Runs a query without a time limit, and passes on each row as it arrives.
@@ -209,11 +239,14 @@ impl MysqlClient {
         statement: &str,
         take: &mut (dyn FnMut(Vec<Option<Bytes>>) + Send),
     ) -> Result<(), MysqlClientError> {
-        let names = self.begin_query(action, statement).await?;
-        while let Some(packet) = self.read_row_packet(action, &names).await? {
-            take(parse_raw_row(&packet, names.len() as u64).ok_or_else(|| malformed_packet_error("a result row"))?);
-        }
-        Ok(())
+        self.exchange(statement, async |client| {
+            let names = client.begin_query(action, statement).await?;
+            while let Some(packet) = client.read_row_packet(action, &names).await? {
+                take(parse_raw_row(&packet, names.len() as u64).ok_or_else(|| malformed_packet_error("a result row"))?);
+            }
+            Ok(())
+        })
+        .await
     }
 
     /// Sends a statement, and returns the names of its result's columns. A statement without a result has none.
@@ -277,15 +310,14 @@ impl MysqlClient {
         let answered = async {
             self.send_command(command).await?;
             let packet = self.read_packet(action).await?;
+            self.awaits_answer = false;
             match packet.first() {
                 Some(0x00) => Ok(()),
                 Some(0xFF) => Err(MysqlClientError::from_server_error(action, parse_server_error(&packet))),
                 _ => Err(malformed_packet_error("an OK packet or an error packet")),
             }
         };
-        timeout(QUERY_TIMEOUT, answered)
-            .await
-            .unwrap_or_else(|_| Err(self.give_up_after(QUERY_TIMEOUT)))
+        timeout(QUERY_TIMEOUT, answered).await.unwrap_or(Err(SILENT))
     }
 
     /// Waits until the idle connection ends and returns the cause. Between statements, a server sends only its reason
@@ -312,7 +344,7 @@ impl MysqlClient {
     }
 
     async fn send_command(&mut self, payload: &[u8]) -> Result<(), MysqlClientError> {
-        if self.is_given_up {
+        if std::mem::replace(&mut self.awaits_answer, true) {
             return Err(MysqlClientError::Closed);
         }
         self.sequence = 0;

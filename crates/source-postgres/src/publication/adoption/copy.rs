@@ -116,7 +116,7 @@ pub(crate) async fn query_columns(
          EXISTS (SELECT FROM pg_index i WHERE i.indrelid = c.oid AND a.attnum = ANY ((i.indkey::int2[])[0:i.indnkeyatts - 1]) \
            AND CASE c.relreplident WHEN 'i' THEN i.indisreplident WHEN 'n' THEN false ELSE i.indisprimary END), \
          a.attidentity <> '' OR EXISTS (SELECT FROM pg_attrdef d WHERE d.adrelid = c.oid AND d.adnum = a.attnum \
-           AND pg_get_expr(d.adbin, d.adrelid) LIKE 'nextval(%'), a.atttypmod, c.oid \
+           AND CASE a.attgenerated WHEN '' THEN pg_get_expr(d.adbin, 0) END LIKE 'nextval(%'), a.atttypmod, c.oid \
          FROM pg_class c JOIN pg_attribute a ON a.attrelid = c.oid \
          WHERE c.oid = ANY ($1) AND a.attnum > 0 AND NOT a.attisdropped AND (a.attgenerated = '' OR a.attgenerated = 's' AND $2) \
          ORDER BY a.attnum";

@@ -189,12 +189,10 @@ impl TableAdopter<'_> {
             control.disable_jit_and_timeouts().await?;
         }
         // Pipelines that share a publication take turns. The lock ends with the connection.
-        let lock = "SELECT pg_advisory_lock(tableoid::int, oid::int) FROM pg_publication WHERE pubname = $1";
+        let lock = "SELECT pg_advisory_lock(tableoid::int, oid::int) FROM pg_publication, \
+                    set_config('lock_timeout', '0', true) WHERE pubname = $1";
         control.query_rows(ACTION, lock, &[&config.publication]).await?;
         let settings = [
-            // Wait longer than deadlock_timeout, after which autovacuum releases its lock.
-            ("lock_timeout", "3s"),
-            ("statement_timeout", "0"),
             // Time out idle sessions, so that a frozen tailpost process does not keep its locks.
             ("idle_in_transaction_session_timeout", "10s"),
             ("idle_session_timeout", "30s"),
