@@ -89,46 +89,6 @@ fn an_outbox_that_cannot_be_compared_halts_on_evidence(db: Db) {
 over_each!(an_outbox_that_cannot_be_compared_halts_on_evidence: postgres, mysql, #[ignore] mariadb);
 
 #[test]
-fn an_outbox_whose_rows_are_deleted_at_once_halts_on_evidence() {
-    let bed = with_table(Bed::new(Db::Postgres), Shape::Counter);
-    let mut relay = relay_after_two_events(&bed, "");
-    hide(&bed, 3..=3);
-    bed.app()
-        .run(&format!("{}; DELETE FROM events", inserts("events", 4..=4)));
-    assert_once_halts(
-        &mut relay,
-        &["the log may lack rows of `public.events`", "has joined publication"],
-    );
-    run_once_with(&mut relay, "--accept-gap");
-    assert_arrived_in_order(&bed, [1, 2, 4]);
-}
-
-#[test]
-fn a_statement_with_a_trigger_halts_a_blackhole_outbox_and_a_heartbeat_does_not() {
-    let (bed, _server) = own_bed(Db::Mysql, Shape::Neither);
-    kept_rows::grant_on_mysql(&bed, "TRIGGER ON *.*");
-    bed.admin().run(
-        "ALTER TABLE events ENGINE = BLACKHOLE; CREATE TABLE orders (n int); CREATE TABLE heartbeat (n int); \
-         CREATE TRIGGER placed AFTER INSERT ON orders FOR EACH ROW INSERT INTO events (aggregate_id, payload) VALUES ('k', NEW.n)",
-    );
-    let mut relay = relay_after_two_events(&bed, "");
-    let as_statement = |table| {
-        bed.admin().run(&format!(
-            "SET SESSION binlog_format = STATEMENT; INSERT INTO {table} VALUES (4)"
-        ))
-    };
-    as_statement("heartbeat");
-    write(&bed, 3..=3);
-    relay.run_once();
-    as_statement("orders");
-    write(&bed, 5..=5);
-    assert_once_halts(&mut relay, &["a trigger of", "orders`", "--accept-gap"]);
-    assert_arrived_in_order(&bed, 1..=3);
-    run_once_with(&mut relay, "--accept-gap");
-    assert_arrived_in_order(&bed, [1, 2, 3, 5]);
-}
-
-#[test]
 fn an_insert_that_is_logged_as_a_statement_can_be_refilled() {
     let (bed, _server) = own_bed(Db::Mariadb, Shape::Counter);
     let mut relay = relay_after_two_events(&bed, "");
@@ -267,24 +227,6 @@ fn a_counter_that_begins_anew_in_a_recreated_outbox_hides_no_row() {
         run_once_with(&mut relay, "--refill");
         assert_arrived_in_order(&bed, 1..=6);
     }
-}
-
-#[test]
-fn rows_that_a_migration_copies_into_a_new_outbox_are_not_missed() {
-    let bed = with_table(Bed::new(Db::Postgres), Shape::Counter);
-    bed.admin()
-        .run(&bed.fill("CREATE PUBLICATION <publication> FOR TABLE events"));
-    let mut relay = relay_after_two_events(&bed, "");
-    bed.app().run(
-        "CREATE TABLE copy (LIKE events INCLUDING ALL); INSERT INTO copy SELECT * FROM events; \
-         ALTER SEQUENCE events_seq_seq OWNED BY copy.seq",
-    );
-    bed.swap("events", "copy");
-    bed.admin()
-        .run(&bed.fill("ALTER PUBLICATION <publication> ADD TABLE events"));
-    write(&bed, 3..=3);
-    relay.run_once();
-    assert_eq!(bed.values(3), ["1", "2", "3"]);
 }
 
 #[test]

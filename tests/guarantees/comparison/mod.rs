@@ -3,6 +3,8 @@
 mod alerts;
 mod halts;
 mod harmless;
+mod possible_loss;
+mod rebuilt;
 mod restore;
 
 use std::collections::HashSet;

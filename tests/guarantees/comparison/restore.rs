@@ -51,8 +51,15 @@ fn a_restored_dump_halts_and_accept_gap_sends_only_the_new_rows(db: Db) {
         let (bed, mut relay) = halted_by_restore(db, shape);
         run_once_with(&mut relay, "--accept-gap");
         write(&bed, 4..=4);
+        // The flag decides nothing about a later row, however old it looks.
+        if shape == Shape::Counter {
+            bed.app()
+                .run("INSERT INTO events (seq, id, payload, created_at) VALUES (-2, 'late', '5', '2019-01-01')");
+        } else {
+            write(&bed, 5..=5);
+        }
         relay.run_once();
-        assert_eq!(bed.values(4), ["1", "2", "3", "4"], "{shape:?}");
+        assert_eq!(bed.values(5), ["1", "2", "3", "4", "5"], "{shape:?}");
     }
 }
 over_each!(a_restored_dump_halts_and_accept_gap_sends_only_the_new_rows: postgres, mysql, #[ignore] mariadb);
@@ -74,7 +81,8 @@ fn an_outbox_that_a_migration_creates_again_stops_nothing(db: Db) {
         inserts("events", 3..=3)
     ));
     relay.run_once();
-    write(&bed, 4..=4);
+    bed.app()
+        .run("INSERT INTO events (id, payload, created_at) VALUES ('late', '4', now() - INTERVAL '5' MINUTE)");
     relay.run_once();
     assert_arrived_in_order(&bed, 1..=4);
 }

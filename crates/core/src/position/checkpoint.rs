@@ -10,7 +10,7 @@ use serde_json::Value;
 
 use super::{
     BackfillPosition, ComparedOutboxes, EventPosition, Horizon, Horizons, InRowPosition, MongodbPosition,
-    MysqlPosition, Position, PostgresPosition, ReaderIdentity,
+    MysqlPosition, Position, PostgresPosition, ReaderIdentity, RecentOutboxes,
 };
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -33,6 +33,9 @@ pub struct History {
     /// How far the rows of SQL outboxes were compared with the log.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub compared: Option<Arc<ComparedOutboxes>>,
+    /// The last rows of the outboxes. They can include rows after the position.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub recent_rows: Option<Arc<RecentOutboxes>>,
 }
 
 impl Checkpoint {

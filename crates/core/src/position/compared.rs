@@ -40,6 +40,9 @@ pub struct ComparedOutbox {
     /// Whether the pipeline has read a row under this name.
     #[serde(skip_serializing_if = "Not::not")]
     pub has_had_rows: bool,
+    /// Whether a comparison has found the table empty, although the log had brought rows.
+    #[serde(skip_serializing_if = "Not::not")]
+    pub deletes_rows: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub column: Option<Arc<GrowingColumn>>,
     /// `None` while nothing shows which rows the log must have brought.
@@ -55,6 +58,9 @@ pub struct ComparedOutbox {
     pub evidence: Option<GapEvidence>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub missed: Option<MissedRows>,
+    /// The reason why events may be missing that neither a row nor the log has. It raises an alert until an operator accepts that.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub possible_loss: Option<Arc<str>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub comeback: Option<Comeback>,
 }
@@ -77,6 +83,9 @@ pub struct GrowingColumn {
     pub is_assigned: bool,
     /// Changes with the columns' types and the publication's row filter.
     pub checksum: u32,
+    /// A checksum of the publication's row filter alone.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub filter: Option<u32>,
 }
 
 /// The values of the growing column whose rows were read, or are from before the comparison began.
@@ -120,16 +129,18 @@ pub struct MissedRows {
 pub struct Comeback {
     /// No dump is expected after this commit time.
     pub until_us: i64,
-    /// A row up to this time shows a dump.
-    pub old_us: Option<i64>,
-    /// The time of the last row before the table was dropped.
-    pub last_us: Option<i64>,
     /// Whether the log is inside a bulk load of the table.
     pub is_loading: bool,
     /// Whether the former table was renamed, not dropped. The first rows of a new table then look like a bulk load, but are events.
     pub follows_rename: bool,
+    /// Whether the new table has had an event. A dump comes before the events.
+    #[serde(skip_serializing_if = "Not::not")]
+    pub has_new_rows: bool,
+    /// The transactions with old rows that are judged, and perhaps not handed over yet.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub loads: Vec<(LogCoordinates, SkippedRows)>,
     pub old_rows: OldRows,
-    /// The end of the log when an operator decided about the old rows.
+    /// The end of the log when an operator decided about the old rows. The decision holds only before this place.
     pub decided_at: Option<LogCoordinates>,
 }
 
@@ -144,7 +155,22 @@ pub enum OldRows {
     Send,
 }
 
+/// The rows of a transaction that are no events.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum SkippedRows {
+    None,
+    /// The copies, and the rows that their time or key shows to be older than those.
+    Old,
+    /// Also the rows that have neither a time nor an integer key.
+    AllButNew,
+}
+
 impl ComparedOutboxes {
+    pub fn has_evidence(&self) -> bool {
+        self.tables.values().any(|table| table.evidence.is_some())
+    }
+
     pub fn missed_rows(&self) -> impl Iterator<Item = (&Arc<str>, &ComparedOutbox, &MissedRows)> {
         let tables = self.tables.iter();
         tables.filter_map(|(name, table)| Some((name, &**table, table.missed.as_ref()?)))
@@ -159,7 +185,8 @@ impl ComparedOutboxes {
 
     /// Whether a halt or an alert waits for an operator's flag.
     pub fn has_gap(&self) -> bool {
-        self.missed_rows().next().is_some() || self.restored_tables().next().is_some()
+        let has_gap = |table: &Arc<ComparedOutbox>| table.missed.is_some() || table.possible_loss.is_some();
+        self.tables.values().any(has_gap) || self.restored_tables().next().is_some()
     }
 
     /// Counts the rows of this refill as read. The refill's snapshot has all of the log before `log_end`.

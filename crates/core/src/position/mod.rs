@@ -16,6 +16,7 @@ mod mysql;
 mod parts;
 mod postgres;
 mod reader_identity;
+mod recent_rows;
 mod selections;
 
 use std::fmt;
@@ -26,6 +27,7 @@ pub use checkpoint::{Checkpoint, History};
 pub use columns::{CheckpointTables, DescribedColumn, KeptTable, TableId};
 pub use compared::{
     Comeback, ComparedOutbox, ComparedOutboxes, GapEvidence, GrowingColumn, KnownValues, MissedRows, OldRows,
+    SkippedRows,
 };
 pub use first_run::{FirstRun, OutboxHistory, RetentionWindow};
 pub use horizon::{HighestKeys, Horizon, Horizons, RefilledOutbox, RowsBeforeGap};
@@ -43,6 +45,7 @@ pub use reader_identity::{
     CompanionColumns, CreatedSlots, GapHistory, OutboxFacts, PipelineFileFacts, PublicationRevision, ReaderIdentity,
     RecoveryFlag, RecoveryFlagUsage, RetentionFacts, SelectionFacts, SlotIdentity, UnprefixedIdOutbox,
 };
+pub use recent_rows::{RecentOutboxes, RecentRow, RecentRows, RowFloor};
 pub use selections::SelectionHistory;
 use serde::{Deserialize, Serialize};
 
@@ -287,6 +290,15 @@ impl EventPosition {
             Self::Mongodb(_) => DatabaseKind::Mongodb,
             Self::Backfill(row) => row.database,
             Self::Part(part) => part.row.database_kind(),
+        }
+    }
+
+    /// The place of the event's transaction in the log of an SQL database. Two transactions never have the same place.
+    pub fn transaction_coordinates(&self) -> Option<LogCoordinates> {
+        match self.whole_change_position() {
+            Self::Postgres(position) => position.partial.map(|partial| partial.commit.into()),
+            Self::Mysql(position) => Some(position.transaction.before.place.log_coordinates()),
+            _ => None,
         }
     }
 

@@ -210,7 +210,7 @@ impl BinlogStream {
                         }
                         self.heard = Instant::now();
                     } else if let Some(batch) = self.assembler.take_batch(self.pace.is_rate_high()) {
-                        self.comparison.push(batch, log);
+                        self.comparison.push(batch);
                     } else if let Some(notices) = notices.take().filter(TableChangeNotices::has_moment) {
                         Box::pin(self.report_moments(notices, log, options)).await;
                     } else {

@@ -196,7 +196,7 @@ impl WalStream {
                 && let Some(batch) = self.assembler.take_batch()
             {
                 self.warn_if_start_latest_is_ignored(&batch, options);
-                self.comparison.push(batch, log);
+                self.comparison.push(batch);
             }
             for moment in mem::take(&mut self.assembler.moments) {
                 self.comparison.note(moment, log);

@@ -13,6 +13,7 @@ use tokio_util::sync::CancellationToken;
 use super::checkpoint_echo::CheckpointEchoFilter;
 use super::horizons::{HorizonRecorder, HorizonWatch};
 use super::read_ahead::{ReadAhead, ReadAheadShare};
+use super::read_rows::ReadRows;
 use super::run_history::RunHistoryRecorder;
 use crate::channel::receipts::RowFingerprinter;
 use crate::layouts::LayoutUnpacker;
@@ -33,6 +34,7 @@ pub struct BatchSender {
     /// `None` unless this is a replay that leaves events out here.
     replayed: Option<ReplayFilter>,
     run_history: RunHistoryRecorder,
+    pub read_rows: ReadRows,
     /// Whether the reader is a pipeline, and no command such as `verify`.
     pub is_pipeline: bool,
     /// Whether the reader is a pipeline whose rows can fill a gap.
@@ -60,6 +62,7 @@ impl BatchSender {
             receipts: None,
             replayed: None,
             run_history: RunHistoryRecorder::default(),
+            read_rows: ReadRows::default(),
             is_pipeline: false,
             records_horizons: false,
             horizons: None,
@@ -106,6 +109,10 @@ impl BatchSender {
 
     /// Notes the position at which the next batch begins.
     pub(crate) fn set_start_position(&mut self, start: &Checkpoint) {
+        if self.is_pipeline {
+            let stored = self.last.as_ref().and_then(|last| last.history.recent_rows.as_ref());
+            self.read_rows.resume(&self.run_history.fields, stored);
+        }
         self.horizons = self
             .records_horizons
             .then(|| HorizonRecorder::new(start, self.last.as_ref()));
@@ -190,6 +197,11 @@ impl BatchSender {
 
     fn annotate_filter_and_unpack_batch(&mut self, batch: &mut LogBatch) {
         self.share.mark_busy_if_batch_is_large(batch);
+        // The comparison notes the rows of its stream before it holds them back.
+        if batch.end.compared_outboxes().is_none() || batch.end.backfill_position().is_some() {
+            self.read_rows.note(&batch.events);
+        }
+        batch.end.history.recent_rows = self.read_rows.for_checkpoint();
         let rows = self.run_history.observe_batch(batch);
         if let Some(horizons) = &mut self.horizons {
             horizons.add_to_batch(batch, &rows);

@@ -162,7 +162,12 @@ impl HorizonRecorder {
         if rows.oldest_us.is_some() || !rows.keys.is_empty() {
             note_rows_of_log(Arc::make_mut(&mut state.horizons), rows, self.place);
         }
-        if let Some(found) = state.found.take() {
+        // A refill would take the rows before a new horizon for delivered, also those that the log may lack.
+        let is_suspect = batch
+            .end
+            .compared_outboxes()
+            .is_some_and(|compared| compared.has_evidence());
+        if let Some(found) = state.found.take().filter(|_| !is_suspect) {
             Arc::make_mut(&mut state.horizons).add(found, self.place);
         }
         batch.end.history.horizons = Some(Arc::clone(&state.horizons));

@@ -4,6 +4,7 @@ pub(crate) mod batches;
 pub(crate) mod checkpoint_echo;
 pub mod horizons;
 pub mod read_ahead;
+pub mod read_rows;
 pub mod receipts;
 pub mod run_history;
 

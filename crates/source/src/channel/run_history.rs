@@ -19,7 +19,7 @@ const MAX_TABLES: usize = 10_000;
 
 #[derive(Debug, Default)]
 pub(crate) struct RunHistoryRecorder {
-    fields: OutboxFields,
+    pub(super) fields: OutboxFields,
     /// `None` before the first batch, and for a reader that saves no position.
     first_run: Option<FirstRun>,
     /// The tables that were seen, by the addresses of their descriptions.
@@ -45,7 +45,7 @@ pub fn integer_key_column(table: &Table) -> Option<usize> {
     first.filter(|at| table.keyed && table.columns[*at].kind == ColumnKind::Integer)
 }
 
-fn outbox_row(event: &ChangeEvent) -> Option<(&Arc<Table>, &Row)> {
+pub(super) fn outbox_row(event: &ChangeEvent) -> Option<(&Arc<Table>, &Row)> {
     event
         .change
         .inserted_row()

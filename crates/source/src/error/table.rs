@@ -102,6 +102,9 @@ pub enum TableError {
     #[error("{description}")]
     #[remedy("{}", self.remedies())]
     Missed { description: String },
+    #[error("{description}")]
+    #[remedy("{}", self.remedies())]
+    PossibleLoss { description: String },
     #[error(
         "table `{table}` was dropped and has come back with old rows, as from a restored dump. Their events may have \
          been delivered"
@@ -223,9 +226,11 @@ impl TableError {
             Self::ReadAhead => Fault::new(RecoveryAction::RetryWhenThereIsRoom),
             Self::ComparisonTimeout { .. } => Fault::RETRY.of_setup(),
             Self::Missed { .. } => Fault::gap(GapKind::MissedRows),
-            Self::OtherOrder { .. } | Self::OtherChoice | Self::Restored { .. } | Self::NotCompared { .. } => {
-                Fault::HALT
-            }
+            Self::OtherOrder { .. }
+            | Self::OtherChoice
+            | Self::Restored { .. }
+            | Self::PossibleLoss { .. }
+            | Self::NotCompared { .. } => Fault::HALT,
             Self::Sealed
             | Self::ExposedCursor { .. }
             | Self::Unread { .. }
@@ -294,7 +299,7 @@ impl TableError {
             Self::Gone { .. } => remedies
                 .with_advice("give it that name again")
                 .with_accept_gap("a backfill goes on without its remaining rows if you start once with --accept-gap"),
-            Self::Missed { .. } => remedies.with_accept_gap(
+            Self::Missed { .. } | Self::PossibleLoss { .. } => remedies.with_accept_gap(
                 "send the missing events in another way, and start once with --accept-gap to go on without them",
             ),
             Self::Restored { .. } => remedies

@@ -21,7 +21,7 @@ const KEY_BITS: u32 = 32;
 /// An outbox whose rows can be compared.
 #[derive(Debug)]
 pub(super) struct ComparableTable {
-    pub(super) table: TableDescription,
+    pub(super) table: Arc<TableDescription>,
     pub(super) column: Arc<GrowingColumn>,
     /// The index of the growing column, and then those of the key.
     pub(super) cells: Vec<usize>,
@@ -30,7 +30,7 @@ pub(super) struct ComparableTable {
 impl ComparableTable {
     /// # Errors
     /// The reason why the table cannot be compared.
-    pub(super) fn new(table: TableDescription, fields: &OutboxFields) -> Result<Self, Diagnosis> {
+    pub(super) fn new(table: Arc<TableDescription>, fields: &OutboxFields) -> Result<Self, Diagnosis> {
         if let Some(obstacle) = &table.obstacle {
             return Err(obstacle.clone());
         }
@@ -68,6 +68,10 @@ impl ComparableTable {
             time: time.map(describe).map(Box::new),
             is_assigned: is_counter && !matches!(table.columns[at].usable_as, ColumnUse::Counter { .. }),
             checksum: crc32fast::hash((types.concat() + filter).as_bytes()),
+            filter: table
+                .published
+                .as_ref()
+                .map(|filter| crc32fast::hash(filter.as_bytes())),
             ..describe(at)
         };
         Ok(Self {
@@ -137,6 +141,11 @@ pub(super) fn point_of<'a>(column: &GrowingColumn, mut cells: impl Iterator<Item
         checksum.update(cell.bytes()?);
     }
     Some(value << KEY_BITS | Point::from(checksum.finalize()))
+}
+
+/// The checksum of the row's key; `None` for a counter.
+pub(super) fn key_of(column: &GrowingColumn, point: Point) -> Option<u32> {
+    (!column.key.is_empty()).then_some(point as u32)
 }
 
 pub(super) fn value_of(column: &GrowingColumn, point: Point) -> i64 {

@@ -16,11 +16,23 @@ use super::restore::expect_dump;
 /// A message names no more outboxes than this.
 const MAX_NAMED: usize = 5;
 
-/// The halt that the checkpoint holds. With `includes_alerts`, the rows that only raise an alert count too.
+/// The halt that the checkpoint holds. With `includes_alerts`, the gaps that only raise an alert count too.
 pub fn find_open_gap(saved: &Checkpoint, includes_alerts: bool) -> Option<TableError> {
-    open_gap(saved.compared_outboxes()?, includes_alerts)
+    let compared = saved.compared_outboxes()?;
+    if includes_alerts {
+        unanswered_gap(compared)
+    } else {
+        open_gap(compared, false)
+    }
 }
 
+/// Any gap that waits for an operator's flag.
+pub(super) fn unanswered_gap(compared: &ComparedOutboxes) -> Option<TableError> {
+    let loss = || describe_possible_loss(compared).map(|description| TableError::PossibleLoss { description });
+    open_gap(compared, true).or_else(loss)
+}
+
+/// The gap that a refill can close.
 pub(super) fn open_gap(compared: &ComparedOutboxes, includes_alerts: bool) -> Option<TableError> {
     if let Some(table) = compared.restored_tables().next() {
         let table = table.to_string();
@@ -36,14 +48,30 @@ pub(super) fn flags_at(position: &Checkpoint) -> RecoveryFlagUsage {
     position.reader_identity().map(|run| run.gaps.flags).unwrap_or_default()
 }
 
-/// `None` if no row is missed. The flag of the last start works again only with the next number.
+/// `None` if nothing is missing. The flag of the last start works again only with the next number.
 pub(super) fn describe_alert(compared: &ComparedOutboxes, used: RecoveryFlagUsage) -> Option<Diagnosis> {
     let [refill, accept] = [RecoveryFlag::Refill, RecoveryFlag::AcceptGap].map(|flag| {
         let number = (used.last == Some(flag)).then(|| format!("={}", used.count.saturating_add(1)));
         format!("{flag}{}", number.unwrap_or_default())
     });
-    let remedy = format!("restart once with {refill} to send the missing events, or with {accept} to give them up");
-    Some(Diagnosis::from(describe_missed_rows(compared)?).with_remedy(remedy))
+    if let Some(missed) = describe_missed_rows(compared) {
+        let remedy = format!("restart once with {refill} to send the missing events, or with {accept} to give them up");
+        return Some(Diagnosis::from(missed).with_remedy(remedy));
+    }
+    let remedy =
+        format!("if events are missing, let the application write them again. Then restart once with {accept}");
+    Some(Diagnosis::from(describe_possible_loss(compared)?).with_remedy(remedy))
+}
+
+fn describe_possible_loss(compared: &ComparedOutboxes) -> Option<String> {
+    let lines = compared.tables.iter().filter_map(|(name, table)| {
+        let cause = table.possible_loss.as_ref()?;
+        Some(format!(
+            "events of `{name}` may be missing, and tailpost sees no row that could show them: {cause}"
+        ))
+    });
+    let lines = shorten(lines.collect(), "the same holds for");
+    (!lines.is_empty()).then(|| lines.join("; "))
 }
 
 /// Keeps the first of these texts about tables, and counts the others in a last text.
@@ -80,13 +108,15 @@ fn describe_outbox(name: &str, missed: &MissedRows) -> String {
     }
 }
 
-/// Gives up the missed rows and all doubts. The rows that the tables have now count as read.
-pub(super) fn accept_gaps(compared: &mut ComparedOutboxes, log_end: LogCoordinates) {
+/// Gives up the missed rows and all doubts. The rows that the tables have now count as read. A refill cannot answer a possible loss.
+pub(super) fn accept_gaps(compared: &mut ComparedOutboxes, log_end: LogCoordinates, is_refill: bool) {
     decide_old_rows(compared, OldRows::Skip, log_end);
     for table in compared.tables.values_mut() {
         *table = Arc::new(ComparedOutbox {
             id: table.id,
             has_had_rows: table.has_had_rows,
+            deletes_rows: table.deletes_rows,
+            possible_loss: table.possible_loss.clone().filter(|_| is_refill),
             comeback: table.comeback.clone(),
             ..ComparedOutbox::default()
         });

@@ -3,13 +3,13 @@
 use std::sync::Arc;
 
 use tailpost_core::batch::LogBatch;
-use tailpost_core::position::{Checkpoint, Comeback, GapEvidence, LogCoordinates, OldRows};
-use tailpost_core::skip::SkipReason;
-use tailpost_source::{LogChannel, TableError};
+use tailpost_core::position::{Checkpoint, Comeback, GapEvidence, LogCoordinates};
+use tailpost_source::TableError;
+use tailpost_source::channel::read_rows::fold_name;
 use tokio::time::Instant;
 
 use super::held::HeldBatch;
-use super::{Comparison, Moment, fold_name, restore};
+use super::{Comparison, Moment, restore};
 
 const CATALOG_CHANGED: &str = "the publication or a selected table was changed";
 const TABLE_REPLACED: &str = "the table was replaced";
@@ -145,12 +145,14 @@ impl Comparison {
         }
     }
 
-    pub(super) fn push(&mut self, mut batch: LogBatch, log: &LogChannel) {
+    pub(super) fn push(&mut self, batch: LogBatch) {
         let at = self.tick();
         let spans = self.outboxes.note_rows(&batch.events, self.name_case, at);
         self.schedule.due.extend(self.outboxes.take_crowded());
         if self.has_comeback && self.barrier.is_none() {
-            self.stop_old_rows(&mut batch, log.batches.last_sent_position());
+            self.sort_rows_into_loads(&batch, at);
+        } else if !self.has_comeback {
+            self.read_rows.note(&batch.events);
         }
         if !batch.events.is_empty() {
             self.backlog_seen = batch.more_follows.then(Instant::now);
@@ -164,44 +166,6 @@ impl Comparison {
         });
     }
 
-    /// Halts at the first row of a restored dump, or skips such rows if an operator has decided so.
-    fn stop_old_rows(&mut self, batch: &mut LogBatch, sent: Option<&Checkpoint>) {
-        let (sent, mut skipped) = (sent.or(self.start.as_ref()), 0);
-        batch.events.retain(|event| {
-            let name = self.outboxes.name_of(event, self.name_case);
-            let has_come_back = |name: &Arc<str>| {
-                self.outboxes
-                    .get(name)
-                    .is_some_and(|outbox| outbox.facts.comeback.is_some())
-            };
-            let Some(name) = name.filter(has_come_back) else {
-                return true;
-            };
-            let kept = &mut self.outboxes.change(&name, self.clock).facts.comeback;
-            kept.take_if(|comeback| comeback.old_rows != OldRows::Halt && comeback.until_us < event.commit_time_us);
-            let Some(comeback) = kept else { return true };
-            if let (None, Some(sent)) = (comeback.old_us, sent) {
-                restore::set_bounds(comeback, sent, event.commit_time_us);
-            }
-            match comeback.old_rows {
-                _ if !restore::is_old_row(comeback, &self.fields, event) => true,
-                OldRows::Skip => {
-                    skipped += 1;
-                    false
-                }
-                _ => {
-                    comeback.old_rows = OldRows::Halt;
-                    (self.is_halting, self.barrier) = (true, Some(self.clock));
-                    true
-                }
-            }
-        });
-        batch.skipped.add(SkipReason::Restored, skipped);
-        if !batch.events.is_empty() || skipped > 0 {
-            self.has_comeback = self.outboxes.iter().any(|(_, outbox)| outbox.facts.comeback.is_some());
-        }
-    }
-
     /// `None` if the first held batch may pass, or if there is none.
     pub(super) fn find_obstacle(&mut self) -> Option<ComparisonObstacle> {
         let held = self.held.first()?;
@@ -209,6 +173,7 @@ impl Comparison {
             .unjudged
             .values()
             .chain(&self.barrier)
+            .chain(self.loads.values().map(|load| &load.since))
             .any(|since| held.at >= *since)
         {
             return Some(ComparisonObstacle::Barrier);
@@ -228,7 +193,10 @@ impl Comparison {
 
     /// Takes the first held batch. If its events were dropped, the stream ends, so that the next one reads them again.
     pub(super) fn release(&mut self) -> Option<LogBatch> {
-        let held = self.held.pop()?;
+        let mut held = self.held.pop()?;
+        if let Some(batch) = held.batch.as_mut().filter(|_| self.has_comeback) {
+            self.skip_old_rows(batch);
+        }
         for (name, span) in &held.spans {
             let outbox = self.outboxes.change(name, self.clock);
             outbox.note_sent(span.map(|(_, top)| top));

@@ -5,9 +5,8 @@
 //! it ended after the query. A suspect that remains there is a missed row. Deleted rows, open transactions and the order of
 //! commits therefore cause no false result.
 //!
-//! After a suspicious [`Moment`], a batch is held back until no missed row can lie before its rows, and a missed row halts the
-//! pipeline. A counter without holes needs no query for that. Every two minutes all outboxes are compared without holding anything
-//! back, and a missed row raises an alert.
+//! After a suspicious [`Moment`], a batch is held back until no missed row can lie before its rows. A counter without holes needs no
+//! query for that. Every two minutes all outboxes are compared without holding anything back. [`verdict`] decides what follows.
 //!
 //! A stream gives each batch to [`RowComparison::push`], and hands over those that [`RowComparison::pop`] returns.
 
@@ -25,6 +24,7 @@ mod restore;
 mod rounds;
 #[cfg(test)]
 mod tests;
+mod verdict;
 
 use std::collections::BTreeMap;
 use std::future::pending;
@@ -37,13 +37,13 @@ pub use moment::Moment;
 use outboxes::Outboxes;
 pub use preflight::check_comparison;
 use queries::{Answer, Question};
-use tailpost_config::OutboxFields;
 use tailpost_core::batch::LogBatch;
 use tailpost_core::failpoint;
 use tailpost_core::position::{Checkpoint, ComparedOutboxes, LogCoordinates, OldRows, Position, RecoveryFlagUsage};
-use tailpost_core::row::{NameCase, Table};
+use tailpost_core::row::NameCase;
 use tailpost_core::skip::SkipCounts;
 use tailpost_facts::SourceEvidence;
+use tailpost_source::channel::read_rows::ReadRows;
 use tailpost_source::{LogChannel, PipelineIdentity, RecoveryOverride, SourceError, TableCoverageReport, TableError};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until};
@@ -58,17 +58,6 @@ const FIRST_SWEEP_DELAY: Duration = Duration::from_secs(10);
 
 /// Counts the batches, moments and questions of a stream, so that their order is known.
 type Tick = u64;
-
-fn fold_name(name: &str, case: NameCase) -> Arc<str> {
-    match case {
-        NameCase::Sensitive => name.into(),
-        NameCase::Insensitive => name.to_lowercase().into(),
-    }
-}
-
-pub(crate) fn name_in_log(table: &Table) -> Arc<str> {
-    fold_name(&format!("{}.{}", table.schema, table.name), table.name_case)
-}
 
 /// The facts about the start of a stream.
 pub struct ComparisonStart<'a> {
@@ -95,7 +84,7 @@ pub struct RowComparison {
 
 #[derive(Debug)]
 struct Comparison {
-    fields: OutboxFields,
+    read_rows: ReadRows,
     name_case: NameCase,
     is_postgres: bool,
     has_cleanup: bool,
@@ -115,6 +104,10 @@ struct Comparison {
     /// No batch from this tick on may pass.
     barrier: Option<Tick>,
     has_comeback: bool,
+    /// The open transaction's old rows, for each outbox that has come back.
+    loads: BTreeMap<Arc<str>, restore::Load>,
+    /// On PostgreSQL, a transaction id before which the log has brought all rows.
+    horizon_xid: Option<u64>,
     /// The start position, until a batch is handed over.
     start: Option<Checkpoint>,
     /// The end of the last batch; `None` before the first.
@@ -172,11 +165,11 @@ impl RowComparison {
         }
         let mut moments = facts.moments;
         if recovery != RecoveryOverride::Nothing {
-            if let Some(gap) = gap::open_gap(&stored, true).filter(|_| recovery == RecoveryOverride::AcceptGap) {
+            if let Some(gap) = gap::unanswered_gap(&stored).filter(|_| recovery == RecoveryOverride::AcceptGap) {
                 tracing::warn!(%gap, "a gap was accepted by the operator; the events of these rows are not published");
                 log.source_handle.record_accepted_gap();
             }
-            gap::accept_gaps(&mut stored, facts.log_end);
+            gap::accept_gaps(&mut stored, facts.log_end, recovery.is_refill());
             moments.retain(|moment| matches!(moment, Moment::Catalog(_)));
         } else if has_refill_flag {
             gap::decide_old_rows(&mut stored, OldRows::Send, facts.log_end);
@@ -185,10 +178,13 @@ impl RowComparison {
         let (questions, asked) = mpsc::channel(1);
         let (answered, answers) = mpsc::channel(1);
         let fields = pipeline.source.outbox_fields().clone();
-        let answering = queries::answer_questions(facts.database, fields.clone(), asked, answered);
+        let read_rows = log.batches.read_rows.clone();
+        let answering = queries::answer_questions(facts.database, (fields, read_rows.clone()), asked, answered);
         let interval = failpoint::shortened_interval("TAILPOST_TEST_COMPARE_MS").unwrap_or(SWEEP_INTERVAL);
         let mut comparison = Box::new(Comparison {
-            fields,
+            read_rows,
+            loads: BTreeMap::new(),
+            horizon_xid: None,
             name_case: facts.name_case,
             is_postgres: matches!(start.position, Position::Postgres(_)),
             has_cleanup: pipeline.cleanup.is_some(),
@@ -245,9 +241,9 @@ impl RowComparison {
     }
 
     /// [`Self::pop`] must be called until it returns `None` before the next batch is pushed.
-    pub fn push(&mut self, mut batch: LogBatch, log: &LogChannel) {
+    pub fn push(&mut self, mut batch: LogBatch) {
         if let Some(comparison) = &mut self.active {
-            return comparison.push(batch, log);
+            return comparison.push(batch);
         }
         // The state of an earlier run would lack the rows from here on.
         batch.end.history.compared = None;
@@ -308,6 +304,8 @@ impl Comparison {
         if self.read_to.is_none() {
             return Ok(None);
         }
+        let sent = self.start.as_ref().or(log.batches.last_sent_position());
+        self.horizon_xid = sent.and_then(|sent| sent.reached_horizon()?.xid);
         let released = self.release_or_ask();
         let ends = released.as_ref().zip(self.outboxes.common().first_log_end);
         if ends.is_some_and(|(batch, first_end)| batch.end.log_coordinates() >= first_end) {

@@ -4,14 +4,16 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use tailpost_core::event::ChangeEvent;
-use tailpost_core::position::{ComparedOutbox, KnownValues, MissedRows};
+use tailpost_core::position::{ComparedOutbox, GrowingColumn, KnownValues, MissedRows};
 use tailpost_source::LogEnd;
+use tokio::time::Instant;
 
 use super::Tick;
 use super::column::{ComparableTable, find_cells, last_point_of, parse_value, point_of, value_of};
 use super::known_rows::{KnownRows, Point, Run};
-use super::queries::{FoundRows, ListedOutbox, MAX_LISTED_HOLES, RowQuestion};
+use super::queries::{FoundKeys, FoundRows, ListedOutbox, MAX_LISTED_HOLES, RowQuestion};
 use super::rounds::MAX_FAILURES;
+use super::verdict::TableAge;
 
 /// A checkpoint must stay small.
 const MAX_STORED_HOLES: usize = 16;
@@ -43,7 +45,13 @@ pub(super) struct Outbox {
     pub(super) listed: Option<ListedOutbox>,
     /// The table's rows wait for a listing that begins after this tick.
     pub(super) unlisted_since: Option<Tick>,
+    /// Whether the table was created again, and has not been compared since.
+    is_rebuilt: bool,
     pub(super) is_too_large: bool,
+    /// Whether the evidence waits for a comparison of the primary keys.
+    pub(super) needs_keys: bool,
+    /// Since when each query has met somebody's lock.
+    pub(super) locked_since: Option<Instant>,
     /// The number of queries that have failed since the last periodic comparison.
     pub(super) failures: u8,
     /// The batches before this tick need no further query.
@@ -57,7 +65,7 @@ pub(super) struct Outbox {
 }
 
 /// One query for the unknown rows, until the log has brought them all or has reached the query's snapshot.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Round {
     pub(super) asked_at: Tick,
     /// The highest known point at that time.
@@ -65,6 +73,8 @@ pub(super) struct Round {
     /// The query has looked at every row up to this point; `None` until it is answered.
     covers: Option<Point>,
     pub(super) suspects: BTreeSet<Point>,
+    /// The checksums of the keys that the log has not brought yet; `None` unless the round compares keys.
+    pub(super) keys: Option<Vec<u32>>,
     pub(super) is_bounded: bool,
     pub(super) has_evidence: bool,
     pub(super) is_truncated: bool,
@@ -82,7 +92,10 @@ impl Round {
 
 impl Outbox {
     pub(super) fn from_stored(facts: ComparedOutbox) -> Self {
-        let mut outbox = Self::default();
+        let mut outbox = Self {
+            is_rebuilt: facts.former.is_some(),
+            ..Self::default()
+        };
         if let (Some(column), Some(values)) = (&facts.column, &facts.known) {
             outbox.has_baseline = true;
             outbox.sent_top = values.highest.map(|value| last_point_of(column, value));
@@ -139,31 +152,57 @@ impl Outbox {
         self.listed.as_ref()?.comparable.as_ref().ok().filter(|_| is_usable)
     }
 
-    pub(super) fn apply_listing(&mut self, listed: Option<ListedOutbox>) {
+    /// `outbox_ids` has the tables of all outboxes before this listing.
+    pub(super) fn apply_listing(&mut self, listed: Option<ListedOutbox>, outbox_ids: &BTreeSet<u32>) {
         // An unlogged table cannot be compared, but its known rows count again when it is back.
         let is_away =
             |listed: &&ListedOutbox| !listed.is_logged && listed.comparable.is_err() && listed.id == self.facts.id;
         if let Some(listed) = listed.as_ref().filter(|listed| !is_away(listed)) {
-            let column = listed.comparable.as_ref().ok().map(|table| &table.column);
-            let is_other_table = self.facts.id.is_some() && self.facts.id != listed.id;
-            let has_other_column = self.facts.column.as_ref() != column;
-            // No column can hide a row of a table that was created empty.
-            let is_untouched = self.facts.column.is_none() && self.facts.is_new;
-            self.former_id = self.facts.id.filter(|_| is_other_table).or(self.former_id);
-            if is_other_table || has_other_column && !is_untouched {
-                self.forget_rows();
+            if self.facts.id.is_some() && self.facts.id != listed.id {
+                self.former_id = self.facts.id;
+                match listed.id {
+                    // The table's rows were read under another name.
+                    Some(id) if outbox_ids.contains(&id) => self.forget_rows(),
+                    _ => self.note_comeback(),
+                }
             }
-            // A changed row filter explains a new entry of the publication.
-            let both = self.facts.column.as_ref().zip(column).filter(|_| !is_other_table);
-            if both.is_some_and(|(earlier, now)| earlier.name == now.name && earlier.checksum != now.checksum) {
-                self.facts.evidence.take_if(|evidence| !evidence.is_certain);
-            }
-            (self.facts.id, self.facts.column) = (listed.id, column.cloned());
+            self.facts.id = listed.id;
+            self.change_column(listed.comparable.as_ref().ok().map(|table| &table.column));
         }
         if listed.as_ref().is_none_or(|listed| !listed.is_logged) {
             self.round = None;
         }
         self.listed = listed;
+    }
+
+    /// Keeps the known rows as far as the new column can tell them.
+    fn change_column(&mut self, column: Option<&Arc<GrowingColumn>>) {
+        let earlier = std::mem::replace(&mut self.facts.column, column.cloned());
+        match (earlier.as_ref(), column) {
+            (earlier, now) if earlier == now => {}
+            // No column can hide a row of a table that was created empty.
+            (None, _) if self.facts.is_new => {}
+            // A changed row filter explains a new entry of the publication.
+            (Some(earlier), Some(now)) if earlier.filter != now.filter && earlier.checksum != now.checksum => {
+                self.facts.evidence.take_if(|evidence| !evidence.is_certain);
+                self.forget_rows();
+            }
+            // A counter keeps its values in a wider type.
+            (Some(earlier), Some(now)) if earlier.name == now.name && earlier.key.is_empty() && now.key.is_empty() => {}
+            // In a rebuilt table, the time tells the copies from the newer rows.
+            (Some(earlier), Some(now)) if self.is_rebuilt && self.known.run_count() == 0 => {
+                let newest = (self.facts.former.filter(|_| earlier.is_time)).max(self.facts.last_time);
+                match newest {
+                    _ if self.facts.former.is_none() => {}
+                    Some(_) if now.is_time => self.facts.former = newest,
+                    Some(_) if now.time.is_some() => {
+                        (self.facts.former, self.facts.last_time) = (Some(i64::MAX), newest)
+                    }
+                    _ => self.forget_rows(),
+                }
+            }
+            _ => self.forget_rows(),
+        }
     }
 
     /// Begins anew: the rows that the table has at the next query count as read.
@@ -182,6 +221,7 @@ impl Outbox {
         let (has_baseline, last_time) = (self.has_baseline, self.facts.last_time);
         self.forget_rows();
         (self.facts.former, self.facts.last_time, self.has_baseline) = (former, last_time, has_baseline);
+        self.is_rebuilt = true;
     }
 
     /// Notes inserted rows of one table. Returns their lowest and highest point; `None` if they cannot be compared.
@@ -227,6 +267,10 @@ impl Outbox {
         }
     }
 
+    pub(super) fn note_corrected(&mut self, points: Vec<Point>) {
+        points.into_iter().for_each(|point| self.known.add((point, point)));
+    }
+
     pub(super) fn note_sent(&mut self, top: Option<Point>) {
         self.sent_top = self.sent_top.max(top);
     }
@@ -256,6 +300,8 @@ impl Outbox {
 
     pub(super) fn note_sweep(&mut self) {
         (self.failures, self.idle_sweeps) = (0, self.idle_sweeps.saturating_add(1));
+        // The table may have got its index, or lost its old rows.
+        self.is_too_large = false;
     }
 
     /// Whether no missed row can lie before a batch of the tick `at`, whose highest point is `top`. The outbox is in doubt since
@@ -309,16 +355,24 @@ impl Outbox {
         self.round = Some(Round {
             asked_at: at,
             top: self.known.highest(),
-            covers: None,
-            suspects: BTreeSet::new(),
             is_bounded,
             has_evidence: self.facts.evidence.is_some(),
-            is_truncated: false,
-            is_table_empty: false,
-            log_end: None,
-            reached_at: None,
+            ..Round::default()
         });
         self.uncompared_rows = 0;
+    }
+
+    /// Begins a round with the answer about the table's keys. The round says nothing about the growing column.
+    pub(super) fn apply_keys(&mut self, found: FoundKeys) {
+        self.round = Some(Round {
+            covers: Some(Point::MIN),
+            keys: Some(found.keys),
+            has_evidence: true,
+            is_truncated: found.is_truncated,
+            is_table_empty: found.is_table_empty,
+            log_end: Some(found.log_end),
+            ..Round::default()
+        });
     }
 
     /// Returns true if the table needs another query.
@@ -327,7 +381,7 @@ impl Outbox {
             return false;
         };
         let highest = found.highest.map(|value| last_point_of(&column, value));
-        self.facts.former = None;
+        (self.facts.former, self.is_rebuilt) = (None, false);
         let inherited = if self.has_baseline {
             found.copied_until
         } else {
@@ -416,9 +470,28 @@ impl Outbox {
         column.is_assigned || times.is_some_and(|(last, floor)| last.saturating_add(MAX_LATENESS_US) < floor)
     }
 
-    /// Whether the table was in use before the evidence. A table that was just created always joins the publication anew.
-    pub(super) fn is_established(&self) -> bool {
-        !self.facts.is_new && self.facts.comeback.is_none()
+    pub(super) fn has_had_rows(&self) -> bool {
+        self.facts.has_had_rows || self.last_row_at > 0
+    }
+
+    /// Whether an empty table may have had rows that the log lacks. A rebuilt table is empty at first, also if the application keeps
+    /// its rows. A table without a growing column is typical of an application that deletes each row at once.
+    pub(super) fn may_delete_rows(&self) -> bool {
+        match self.age() {
+            _ if self.facts.column.is_none() => true,
+            TableAge::Rebuilt => self.facts.deletes_rows,
+            TableAge::New { .. } | TableAge::Established => self.has_had_rows(),
+        }
+    }
+
+    pub(super) fn age(&self) -> TableAge {
+        match &self.facts.comeback {
+            Some(_) => TableAge::Rebuilt,
+            None if self.facts.is_new => TableAge::New {
+                can_be_backfilled: self.listed.as_ref().is_some_and(|listed| listed.can_be_backfilled),
+            },
+            None => TableAge::Established,
+        }
     }
 
     pub(super) fn halts(&self) -> bool {

@@ -6,11 +6,12 @@ use std::sync::Arc;
 use tailpost_core::event::{Change, ChangeEvent, ChangeOrigin, SelectedAs};
 use tailpost_core::position::{ComparedOutbox, ComparedOutboxes};
 use tailpost_core::row::{NameCase, Table};
+use tailpost_source::channel::read_rows::{fold_name, name_in_log};
 
+use super::Tick;
 use super::held::{Spans, widen};
 use super::outbox::Outbox;
 use super::queries::Listing;
-use super::{Tick, name_in_log};
 
 /// A checkpoint must stay small. Beyond this number, it keeps only the outboxes with a gap.
 const MAX_STORED_OUTBOXES: usize = 100;
@@ -35,7 +36,7 @@ pub(super) struct Outboxes {
 }
 
 fn must_be_stored(facts: &ComparedOutbox) -> bool {
-    facts.missed.is_some() || facts.evidence.is_some() || facts.comeback.is_some()
+    facts.missed.is_some() || facts.possible_loss.is_some() || facts.evidence.is_some() || facts.comeback.is_some()
 }
 
 impl Outboxes {
@@ -86,7 +87,7 @@ impl Outboxes {
             _ if event.selection != SelectedAs::Outbox => return None,
             (Some((table, _)), _) => table,
             (None, Change::Oversized(oversized)) => match &oversized.origin {
-                ChangeOrigin::Table(name) => return Some(parent(super::fold_name(name, case))),
+                ChangeOrigin::Table(name) => return Some(parent(fold_name(name, case))),
                 ChangeOrigin::Prefix(_) => return None,
             },
             (None, _) => return None,
@@ -143,11 +144,12 @@ impl Outboxes {
             }
         }
         self.has_unlisted = false;
+        let outbox_ids = BTreeSet::from_iter(self.tables.values().filter_map(|outbox| outbox.facts.id));
         for (name, outbox) in &mut self.tables {
             outbox.unlisted_since.take_if(|since| *since < asked_at);
             self.has_unlisted |= outbox.unlisted_since.is_some();
             if let (Some(listing), None) = (&mut listing, outbox.unlisted_since) {
-                outbox.apply_listing(listing.remove(name));
+                outbox.apply_listing(listing.remove(name), &outbox_ids);
                 self.changed.insert(Arc::clone(name));
             }
         }

@@ -1,4 +1,4 @@
-//! The task that asks the database for the comparison. It selects only the growing column and the key.
+//! The task that asks the database for the comparison. It selects the growing column and the key, and one whole row of a rebuilt table.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -6,21 +6,24 @@ use std::time::Duration;
 
 use tailpost_config::OutboxFields;
 use tailpost_core::event::SelectedAs;
-use tailpost_core::position::GrowingColumn;
+use tailpost_core::position::{GrowingColumn, RecentRow};
 use tailpost_core::report::Diagnosis;
 use tailpost_core::row::CellValue;
+use tailpost_source::channel::read_rows::{ReadRows, RowAge, RowColumns, name_in_log};
 use tailpost_source::{LogEnd, SourceError, TableError};
 use tokio::sync::mpsc;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use super::column::{ComparableTable, last_point_of, parse_value, point_of, sql_literal, value_of};
 use super::known_rows::{KnownRows, Point};
-use super::name_in_log;
+use crate::refill::rows::written_since_sql;
 use crate::{QueryRow, SqlDatabase, TableConnection, TableDescription, join_with_and};
 
 const QUERY_TIME_LIMIT: Duration = Duration::from_secs(10);
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(20);
 const IDLE_CONNECTION_TIMEOUT: Duration = Duration::from_secs(5);
+/// The next question may be about the same table, and MariaDB does not wait for a lock at all.
+const PAUSE_AFTER_LOCK: Duration = Duration::from_millis(200);
 /// A table with this many rows is not searched without an index, unless there is evidence of a gap.
 pub(super) const MAX_UNINDEXED_ROWS: u64 = 10_000;
 /// A counter's first holes are looked up one by one, and the further holes by one range.
@@ -32,6 +35,8 @@ pub(super) const MAX_SUSPECTS: usize = 100_000;
 pub(super) enum Question {
     Listing,
     Rows(RowQuestion),
+    /// Asks for the keys of the rows that were written since this transaction id, or else of all rows.
+    Keys(Arc<TableDescription>, Option<u64>),
 }
 
 #[derive(Debug)]
@@ -51,6 +56,7 @@ pub(super) struct RowQuestion {
 pub(super) enum Answer {
     Listing(Listing),
     Rows(FoundRows),
+    Keys(FoundKeys),
     /// The table has no index for the query, and is too large without one.
     TooLarge,
 }
@@ -65,6 +71,8 @@ pub(super) struct ListedOutbox {
     /// Whether the log gets its new rows at present.
     pub(super) is_logged: bool,
     pub(super) can_be_backfilled: bool,
+    /// `None` if the DSN's user cannot read the table.
+    pub(super) readable: Option<Arc<TableDescription>>,
     pub(super) comparable: Result<Arc<ComparableTable>, Diagnosis>,
 }
 
@@ -82,10 +90,23 @@ pub(super) struct FoundRows {
     pub(super) log_end: Option<LogEnd>,
 }
 
+#[derive(Debug)]
+pub(super) struct FoundKeys {
+    /// See [`RecentRow::key`](tailpost_core::position::RecentRow::key).
+    pub(super) keys: Vec<u32>,
+    /// Whether the table has rows that `keys` does not stand for.
+    pub(super) is_truncated: bool,
+    pub(super) is_table_empty: bool,
+    pub(super) log_end: LogEnd,
+}
+
+/// The pipeline's settings for its outboxes, and the rows that it has read.
+type Reader = (OutboxFields, ReadRows);
+
 /// Answers each question. The connection is closed between comparisons, so that it takes none of the server's slots.
 pub(super) async fn answer_questions(
     database: Arc<dyn SqlDatabase>,
-    fields: OutboxFields,
+    reader: Reader,
     mut questions: mpsc::Receiver<Question>,
     answers: mpsc::Sender<Result<Answer, SourceError>>,
 ) {
@@ -101,20 +122,23 @@ pub(super) async fn answer_questions(
             }
         };
         let Some(question) = question else { break };
-        let asking = Box::pin(answer(&*database, &mut connection, &fields, question));
+        let asking = Box::pin(answer(&*database, &mut connection, &reader, question));
         let waited = ANSWER_TIMEOUT;
         let answer = (timeout(waited, asking).await).unwrap_or(Err(TableError::ComparisonTimeout { waited }.into()));
+        if answer.as_ref().is_err_and(SourceError::is_lock_timeout) {
+            sleep(PAUSE_AFTER_LOCK).await;
+        }
         if answers.send(answer).await.is_err() {
             break;
         }
     }
 }
 
-/// Keeps the connection only after a success.
+/// Keeps the connection only if it is known to be usable.
 async fn answer(
     database: &dyn SqlDatabase,
     kept: &mut Option<TableConnection>,
-    fields: &OutboxFields,
+    reader: &Reader,
     question: Question,
 ) -> Result<Answer, SourceError> {
     let mut connection = match kept.take() {
@@ -129,12 +153,15 @@ async fn answer(
         Question::Listing => {
             let tables = connection.describe_selected_tables().await?;
             let outside = BTreeSet::from_iter(connection.list_tables_outside_log().await?);
-            Answer::Listing(describe_listing(tables, &outside, fields))
+            Ok(Answer::Listing(describe_listing(tables, &outside, &reader.0)))
         }
-        Question::Rows(question) => find_suspects(&mut connection, question).await?,
+        Question::Rows(question) => find_suspects(&mut connection, reader, question).await,
+        Question::Keys(table, xid) => find_keys(&mut connection, &reader.0, &table, xid)
+            .await
+            .map(Answer::Keys),
     };
-    *kept = Some(connection);
-    Ok(answer)
+    *kept = Some(connection).filter(|_| answer.as_ref().err().is_none_or(SourceError::is_lock_timeout));
+    answer
 }
 
 /// `outside` has the tables whose new rows do not reach the log.
@@ -144,13 +171,14 @@ pub(super) fn describe_listing(
     fields: &OutboxFields,
 ) -> Listing {
     tables.retain(|table| table.selection == SelectedAs::Outbox);
-    let listed = tables.into_iter().map(|table| {
+    let listed = tables.into_iter().map(Arc::new).map(|table| {
         let name = name_in_log(&table.table);
         let listed = ListedOutbox {
             id: table.id,
             partitions: table.partitions.clone(),
             is_logged: !outside.contains(&*table.name),
             can_be_backfilled: table.is_readable && table.require_readable_in_order().is_ok(),
+            readable: table.is_readable.then(|| Arc::clone(&table)),
             comparable: ComparableTable::new(table, fields).map(Arc::new),
         };
         (name, listed)
@@ -191,7 +219,79 @@ pub(crate) async fn query_highest_value(
     Ok(cell.map(|text| parse_value(column, &CellValue::Text(text)).unwrap_or(beyond)))
 }
 
-async fn find_suspects(connection: &mut TableConnection, question: RowQuestion) -> Result<Answer, SourceError> {
+/// Passes on the described rows that `clauses` select, with only these columns read.
+async fn for_each_recent_row(
+    connection: &mut TableConnection,
+    table: &TableDescription,
+    (described, columns): (&RowColumns, &[usize]),
+    clauses: &str,
+    mut take: impl FnMut(RecentRow) + Send,
+) -> Result<(), SourceError> {
+    let (mut row, mut filled) = (vec![CellValue::Absent; table.columns.len()], Ok(()));
+    let statement = format!("{} {clauses}", table.select_sql(columns, &[]));
+    let mut fill = |cells: QueryRow| match table.fill_row(&mut row, columns, cells) {
+        Ok(()) => take(described.describe(&row, i64::MAX)),
+        Err(error) => filled = Err(error),
+    };
+    connection.for_each_row(&statement, &mut fill).await?;
+    Ok(filled?)
+}
+
+async fn find_keys(
+    connection: &mut TableConnection,
+    fields: &OutboxFields,
+    table: &TableDescription,
+    xid: Option<u64>,
+) -> Result<FoundKeys, SourceError> {
+    let (columns, mut keys) = (RowColumns::new(&table.table, fields), Vec::new());
+    let is_table_empty = connection.count_rows_up_to(table, "TRUE", 1).await? == 0;
+    if !columns.key.is_empty() {
+        let recent = join_with_and([xid.map(written_since_sql), table.published.clone()]);
+        let clauses = format!("WHERE {recent} LIMIT {MAX_SUSPECTS}");
+        for_each_recent_row(connection, table, (&columns, &columns.key), &clauses, |row| {
+            keys.push(row.key)
+        })
+        .await?;
+    }
+    Ok(FoundKeys {
+        is_truncated: columns.key.is_empty() || keys.len() >= MAX_SUSPECTS,
+        keys,
+        is_table_empty,
+        log_end: connection.query_log_end().await?,
+    })
+}
+
+/// The highest value of the rows that a rebuilt table has from the former table, whose highest value was `former`.
+async fn find_last_copy(
+    connection: &mut TableConnection,
+    (fields, read_rows): &Reader,
+    comparable: &ComparableTable,
+    (former, last_time): (i64, Option<i64>),
+) -> Result<Option<i64>, SourceError> {
+    let ComparableTable { table, column, .. } = comparable;
+    let quoted = comparable.quoted_column();
+    let mut is_copy = format!("{quoted} <= {}", sql_literal(column, former));
+    if let Some((time, last)) = column.time.as_ref().zip(last_time) {
+        let quoted_time = &table.columns[table.column_index(&time.name, "restore that column")?].quoted;
+        is_copy += &format!(" AND {quoted_time} <= {}", sql_literal(time, last));
+    }
+    let highest = query_highest_value(connection, table, column, &is_copy).await?;
+    // A counter can begin anew. Without a time, only the same row shows that it has not.
+    let Some(last) = highest.filter(|_| column.key.is_empty() && column.time.as_ref().and(last_time).is_none()) else {
+        return Ok(highest);
+    };
+    let (columns, mut is_proven) = (RowColumns::new(&table.table, fields), false);
+    let clauses = format!("WHERE {quoted} = {} LIMIT 1", sql_literal(column, last));
+    let judge = |row| is_proven = read_rows.age_of_row(&name_in_log(&table.table), row) == RowAge::Copy;
+    for_each_recent_row(connection, table, (&columns, &columns.all()), &clauses, judge).await?;
+    Ok(highest.filter(|_| is_proven))
+}
+
+async fn find_suspects(
+    connection: &mut TableConnection,
+    reader: &Reader,
+    question: RowQuestion,
+) -> Result<Answer, SourceError> {
     let comparable = &*question.table;
     let ComparableTable { table, column, cells } = comparable;
     if !question.has_evidence && is_too_large(connection, comparable).await? {
@@ -204,18 +304,9 @@ async fn find_suspects(connection: &mut TableConnection, question: RowQuestion) 
     let Some(mut known) = question.known else {
         return Ok(Answer::Rows(found));
     };
-    let copied_until = match (question.former, &column.time) {
-        // A counter can begin anew, so only the time shows a copy.
-        (Some((former, Some(last))), Some(time)) => {
-            let quoted_time = &table.columns[table.column_index(&time.name, "restore that column")?].quoted;
-            let (counter, last) = (comparable.quoted_column(), sql_literal(time, last));
-            let is_copy = format!("{counter} <= {former} AND {quoted_time} <= {last}");
-            query_highest_value(connection, table, column, &is_copy).await?
-        }
-        (Some((former, _)), _) if column.is_time || !column.key.is_empty() => {
-            Some(former).filter(|former| found.highest >= Some(*former))
-        }
-        _ => None,
+    let copied_until = match question.former {
+        Some(former) => find_last_copy(connection, reader, comparable, former).await?,
+        None => None,
     };
     found.copied_until = copied_until.map(|value| last_point_of(column, value));
     if let Some(point) = found.copied_until {

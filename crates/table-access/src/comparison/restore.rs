@@ -1,21 +1,20 @@
-//! Recognises the rows of a restored dump in an outbox that was dropped and has come back. This module does no I/O.
+//! Keeps the copies of delivered rows out of the stream, after an outbox was created again. This module does no I/O.
 //!
-//! A migration may create an outbox again, and its new events must flow. So only a row from before the drop shows a dump.
+//! A migration may copy the former table's rows, and a dump may restore them. A transaction with such rows is a *load*. It is held
+//! back until its end, because one proven copy shows that its older rows are copies too. A time alone proves nothing.
+
+use std::sync::Arc;
 
 use jiff::Timestamp;
-use tailpost_config::OutboxFields;
-use tailpost_config::pipeline::find_column;
-use tailpost_core::event::ChangeEvent;
-use tailpost_core::position::{Checkpoint, Comeback, OldRows};
-use tailpost_time::future::EASTMOST;
+use tailpost_core::batch::LogBatch;
+use tailpost_core::position::{Comeback, LogCoordinates, OldRows, Position, SkippedRows};
+use tailpost_core::skip::SkipReason;
+use tailpost_source::channel::read_rows::RowAge;
 
-const SECOND_US: i64 = 1_000_000;
+use super::{Comparison, Tick};
+
 /// A restore fills its tables within this time after it has created them.
-const RESTORE_TIMEOUT_US: i64 = 3600 * SECOND_US;
-/// A transaction that waits for the migration can date its row before the last row of the former table.
-const OPEN_TRANSACTION_US: i64 = 60 * SECOND_US;
-/// A column with whole seconds dates a new row less than this time before its commit.
-const ROUNDING_US: i64 = 2 * SECOND_US;
+const RESTORE_TIMEOUT_US: i64 = 3_600_000_000;
 
 /// Expects a dump from now on.
 pub(super) fn expect_dump(comeback: Comeback) -> Comeback {
@@ -25,38 +24,194 @@ pub(super) fn expect_dump(comeback: Comeback) -> Comeback {
     }
 }
 
-/// Sets the times that tell an old row from a new one. `sent` is the position before the table's first row.
-pub(super) fn set_bounds(comeback: &mut Comeback, sent: &Checkpoint, commit_time_us: i64) {
-    let first_run = sent
-        .reader_identity()
-        .and_then(|read_by| read_by.retention.first_run.as_ref());
-    let oldest_us = first_run.and_then(|run| run.oldest_row_us);
-    let horizons = sent.horizons();
-    let last_us = horizons.and_then(|horizons| horizons.last_row_us);
-    let is_backdated = horizons.is_some_and(|horizons| horizons.distrusts_times);
-    let recent_us = last_us.unwrap_or(commit_time_us - EASTMOST.as_secs() * SECOND_US) - OPEN_TRANSACTION_US;
-    comeback.old_us = oldest_us.filter(|_| is_backdated).or(oldest_us.max(Some(recent_us)));
-    comeback.last_us = last_us.max(comeback.old_us);
+#[derive(Debug, Default)]
+pub(super) struct Load {
+    /// The batch with the first row that is not new.
+    pub(super) since: Tick,
+    place: LogCoordinates,
+    /// Whether the log marks the rows as a bulk load.
+    is_bulk: bool,
+    is_after_new_rows: bool,
+    copies: u64,
+    with_earlier_time: u64,
+    without_time: u64,
 }
 
-/// Whether the event is a row of a dump. The first such row must be clearly old. Those that an operator skips need only be from
-/// before the drop.
-pub(super) fn is_old_row(comeback: &Comeback, fields: &OutboxFields, event: &ChangeEvent) -> bool {
-    let row_us = event.change.inserted_row().and_then(|(table, row)| {
-        let fields = fields.fields_for_table(table);
-        let cell = row.values.get(find_column(table, fields.event_time_column)?)?;
-        fields.time_form.parse_epoch_micros(cell.bytes()?)
-    });
-    let bound_us = match comeback.old_rows {
-        OldRows::Unseen | OldRows::Halt => comeback.old_us,
-        OldRows::Skip => comeback.last_us,
-        OldRows::Send => return false,
-    };
-    match row_us.zip(bound_us) {
-        Some((row_us, bound_us)) if row_us == bound_us => {
-            comeback.is_loading || event.commit_time_us - row_us >= ROUNDING_US
+impl Load {
+    /// `None` if only an operator can tell whether the old rows must be sent.
+    fn decide(&self, is_postgres: bool) -> Option<SkippedRows> {
+        let unproven = self.with_earlier_time + self.without_time;
+        // PostgreSQL's bulk load is one transaction, and a dump of MySQL may have one for each row.
+        let is_late_event = unproven == 1 && self.copies == 0 && (is_postgres || !self.is_bulk);
+        match self {
+            _ if unproven == 0 => Some(SkippedRows::Old),
+            _ if is_late_event => Some(SkippedRows::None),
+            Self { is_bulk: true, .. } => None,
+            Self { copies: 1.., .. } => Some(SkippedRows::Old),
+            Self {
+                with_earlier_time: 1..,
+                is_after_new_rows: false,
+                ..
+            } => None,
+            _ => Some(SkippedRows::None),
         }
-        Some((row_us, bound_us)) => row_us < bound_us,
-        None => comeback.is_loading,
+    }
+}
+
+/// The rows that an operator's flag skips in the transaction at `place`; `None` if that was committed after the flag was given.
+fn decided_by_flag(comeback: &Comeback, place: LogCoordinates) -> Option<SkippedRows> {
+    match comeback.old_rows {
+        _ if Some(place) >= comeback.decided_at => None,
+        OldRows::Unseen | OldRows::Halt => None,
+        OldRows::Send => Some(SkippedRows::None),
+        OldRows::Skip => comeback.is_loading.then_some(SkippedRows::AllButNew),
+    }
+}
+
+impl Comparison {
+    /// Remembers the batch's new rows, and adds the others to their loads.
+    pub(super) fn sort_rows_into_loads(&mut self, batch: &LogBatch, at: Tick) {
+        for event in &batch.events {
+            let name = self.outboxes.name_of(event, self.name_case);
+            let has_come_back =
+                |name: &Arc<str>| (self.outboxes.get(name)).is_some_and(|outbox| outbox.facts.comeback.is_some());
+            let Some((name, place)) = name.filter(has_come_back).zip(event.position.transaction_coordinates()) else {
+                self.read_rows.note(std::slice::from_ref(event));
+                continue;
+            };
+            self.end_loads(Some(place));
+            let age = self.read_rows.age_of_event(event);
+            let kept = &mut self.outboxes.change(&name, at).facts.comeback;
+            kept.take_if(|comeback| {
+                comeback.until_us < event.commit_time_us
+                    && comeback.loads.is_empty()
+                    && comeback.old_rows != OldRows::Halt
+            });
+            let Some(comeback) = kept.as_mut().filter(|_| age != RowAge::New) else {
+                kept.iter_mut().for_each(|comeback| comeback.has_new_rows = true);
+                self.read_rows.note(std::slice::from_ref(event));
+                continue;
+            };
+            if comeback.loads.iter().any(|(judged, _)| *judged == place) {
+                continue;
+            }
+            if let Some(skipped) = decided_by_flag(comeback, place) {
+                comeback.loads.push((place, skipped));
+                continue;
+            }
+            let load = self.loads.entry(name).or_insert(Load {
+                since: at,
+                place,
+                is_bulk: comeback.is_loading,
+                is_after_new_rows: comeback.has_new_rows,
+                ..Load::default()
+            });
+            match age {
+                RowAge::Copy => load.copies += 1,
+                RowAge::EarlierTime => load.with_earlier_time += 1,
+                RowAge::LowerKey | RowAge::Unknown | RowAge::New => load.without_time += 1,
+            }
+        }
+        let is_inside_transaction = match &batch.end.position {
+            Position::Postgres(position) => position.partial.is_some(),
+            Position::Mysql(position) => !position.partial.is_empty(),
+            _ => false,
+        };
+        if !is_inside_transaction {
+            self.end_loads(None);
+        }
+        if !batch.events.is_empty() {
+            self.has_comeback = self.outboxes.iter().any(|(_, outbox)| outbox.facts.comeback.is_some());
+        }
+    }
+
+    /// Judges the loads, except those of the transaction at `open`.
+    fn end_loads(&mut self, open: Option<LogCoordinates>) {
+        for (name, load) in self.loads.extract_if(.., |_, load| Some(load.place) != open) {
+            let Some(comeback) = &mut self.outboxes.change(&name, self.clock).facts.comeback else {
+                continue;
+            };
+            let is_given_up = comeback.old_rows == OldRows::Skip && Some(load.place) < comeback.decided_at;
+            match load
+                .decide(self.is_postgres)
+                .or(is_given_up.then_some(SkippedRows::Old))
+            {
+                Some(skipped) => comeback.loads.push((load.place, skipped)),
+                None => {
+                    comeback.old_rows = OldRows::Halt;
+                    self.is_halting = true;
+                    self.barrier = self.barrier.into_iter().chain([load.since]).min();
+                }
+            }
+        }
+    }
+
+    /// Takes the old rows of the judged loads out of a batch that is handed over.
+    pub(super) fn skip_old_rows(&mut self, batch: &mut LogBatch) {
+        let first = batch
+            .events
+            .iter()
+            .find_map(|event| event.position.transaction_coordinates());
+        let count = batch.events.len();
+        batch.events.retain(|event| {
+            let name = self.outboxes.name_of(event, self.name_case);
+            let comeback = name.and_then(|name| self.outboxes.get_mut(&name)?.facts.comeback.as_mut());
+            let skipped = comeback.and_then(|Comeback { loads, .. }| {
+                loads.retain(|(place, _)| Some(*place) >= first);
+                let place = event.position.transaction_coordinates()?;
+                loads
+                    .iter()
+                    .find(|(judged, _)| *judged == place)
+                    .map(|(_, skipped)| *skipped)
+            });
+            match skipped {
+                None | Some(SkippedRows::None) => true,
+                Some(SkippedRows::Old) => matches!(self.read_rows.age_of_event(event), RowAge::New | RowAge::Unknown),
+                Some(SkippedRows::AllButNew) => self.read_rows.age_of_event(event) == RowAge::New,
+            }
+        });
+        batch
+            .skipped
+            .add(SkipReason::Restored, (count - batch.events.len()) as u64);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn old_rows_are_skipped_only_beside_a_proven_copy_and_halt_only_as_a_bulk() {
+        let (skip, send, halt) = (Some(SkippedRows::Old), Some(SkippedRows::None), None);
+        // The copies, the rows with an earlier time, and those without a time.
+        let cases = [
+            ("a migration copies all rows", (5, 0, 0), "", skip),
+            ("a migration copies more rows than are remembered", (5, 90, 0), "", skip),
+            ("the same without a time", (5, 0, 90), "after events", skip),
+            ("a dump has only delivered rows", (5, 0, 0), "bulk", skip),
+            ("a dump has unknown rows", (5, 1, 0), "bulk", halt),
+            ("a dump has a transaction for each row", (0, 1, 0), "bulk", halt),
+            ("an old dump is not marked", (0, 90, 0), "", halt),
+            ("a late event", (0, 1, 0), "", send),
+            (
+                "a late event in a new table's copy",
+                (0, 1, 0),
+                "bulk, PostgreSQL",
+                send,
+            ),
+            ("late events", (0, 9, 0), "after events", send),
+            ("events of a counter that has begun anew", (0, 0, 9), "", send),
+        ];
+        for (case, (copies, with_earlier_time, without_time), facts, expected) in cases {
+            let load = Load {
+                is_bulk: facts.contains("bulk"),
+                is_after_new_rows: facts.contains("after events"),
+                copies,
+                with_earlier_time,
+                without_time,
+                ..Load::default()
+            };
+            assert_eq!(load.decide(facts.contains("PostgreSQL")), expected, "{case}");
+        }
     }
 }

@@ -4,20 +4,23 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tailpost_core::position::GapEvidence;
 use tailpost_core::report::log_throttle::RetryLog;
 use tailpost_core::report::{Failure, RecoveryAction, diagnosis, log_failure};
 use tailpost_source::{LogEnd, SourceError, TableError};
 use tokio::time::Instant;
 
+use super::column::key_of;
 use super::intake::ComparisonObstacle;
 use super::known_rows::Point;
-use super::outbox::Outbox;
+use super::outbox::{Outbox, Round};
 use super::queries::{Answer, Listing, Question};
+use super::verdict::{Rows, Suspicion, TableAge, Verdict, decide};
 use super::{Comparison, Tick, gap};
 
 /// The stream counts as behind for this long after a batch of a backlog.
 const BACKLOG_TIMEOUT: Duration = Duration::from_secs(1);
+/// The last comparison of `run --once` waits this long for a locked table.
+const FINAL_LOCK_TIMEOUT: Duration = Duration::from_secs(20);
 /// A first failure may come from an old connection or an old listing.
 pub(super) const MAX_FAILURES: u8 = 2;
 
@@ -117,7 +120,7 @@ impl Comparison {
     fn take_listing(&mut self, at: Tick, answer: Result<Answer, SourceError>) -> Result<(), SourceError> {
         let listing = match answer {
             Ok(Answer::Listing(listing)) => Some(listing),
-            Ok(Answer::Rows(_) | Answer::TooLarge) => None,
+            Ok(_) => None,
             Err(error) => {
                 self.schedule.listing_failures = self.schedule.listing_failures.saturating_add(1);
                 if self.schedule.listing_failures < MAX_FAILURES {
@@ -175,8 +178,31 @@ impl Comparison {
     fn take_rows(&mut self, name: Arc<str>, answer: Result<Answer, SourceError>) -> Result<(), SourceError> {
         let now = self.tick();
         let outbox = self.outboxes.change(&name, now);
+        let is_locked = answer.as_ref().is_err_and(SourceError::is_lock_timeout);
+        outbox.locked_since = is_locked.then(|| outbox.locked_since.unwrap_or_else(Instant::now));
+        let is_lock_short = outbox
+            .locked_since
+            .is_some_and(|since| since.elapsed() < FINAL_LOCK_TIMEOUT);
         let is_due_again = match answer {
             Ok(Answer::Rows(found)) => outbox.apply_answer(found),
+            Ok(Answer::Keys(found)) => {
+                outbox.apply_keys(found);
+                false
+            }
+            // Only the table's own events wait for the lock. Each of them asks again, and so does the next periodic comparison.
+            Err(_) if is_locked && (self.sweeps_left.is_none() || is_lock_short) => {
+                (outbox.round, outbox.compared_at) = (None, 0);
+                if outbox
+                    .facts
+                    .evidence
+                    .as_ref()
+                    .is_some_and(|evidence| evidence.is_certain)
+                {
+                    self.judge(&name, Rows::Unreadable, None);
+                }
+                self.unjudged.remove(&name);
+                self.sweeps_left.is_some()
+            }
             Ok(Answer::TooLarge | Answer::Listing(_)) => {
                 (outbox.is_too_large, outbox.round) = (true, None);
                 if !std::mem::replace(&mut self.schedule.has_warned_of_size, true) {
@@ -189,8 +215,10 @@ impl Comparison {
                 true
             }
             Err(error) => {
-                let needs_answer =
-                    outbox.facts.evidence.is_some() && outbox.comparable().is_some_and(|table| table.is_indexed());
+                let needs_answer = !is_locked
+                    && !outbox.needs_keys
+                    && outbox.facts.evidence.is_some()
+                    && outbox.comparable().is_some_and(|table| table.is_indexed());
                 (outbox.failures, outbox.round) = (outbox.failures.saturating_add(1), None);
                 if outbox.failures >= MAX_FAILURES {
                     if self.sweeps_left == Some(0) {
@@ -217,6 +245,8 @@ impl Comparison {
             self.forget_answered_doubt();
             return false;
         };
+        let is_read = |key: &mut u32| self.read_rows.has_key(name, *key);
+        while round.keys.as_mut().and_then(|keys| keys.pop_if(is_read)).is_some() {}
         // A change of the catalog that explains the suspects must be known first, because it turns the alert into a halt.
         let end = round.log_end.as_ref().and_then(LogEnd::coordinates);
         let is_catalog_known = !self.is_postgres || round.has_evidence || self.catalog_checked >= end;
@@ -225,7 +255,7 @@ impl Comparison {
             read.and_then(|(end, read_to)| end.is_reached_at(read_to)),
             round.reached_at,
         ) {
-            _ if round.suspects.is_empty() => {}
+            _ if round.suspects.is_empty() && round.keys.as_ref().is_none_or(Vec::is_empty) => {}
             (Some(true), Some(at))
                 if is_catalog_known && self.schedule.listed_at > at && self.schedule.listing_failures == 0 => {}
             (Some(true), None) => {
@@ -247,35 +277,86 @@ impl Comparison {
     }
 
     fn close_round(&mut self, name: &Arc<str>) {
-        let (share, doubt) = (self.outboxes.share(), self.outboxes.common().doubt.clone());
+        let share = self.outboxes.share();
         let outbox = self.outboxes.change(name, self.clock);
-        let Some(round) = outbox.round.take() else { return };
-        let has_had_rows = outbox.facts.has_had_rows || outbox.last_row_at > 0;
-        let keeps_rows = !round.is_table_empty || self.has_cleanup || !has_had_rows;
-        let is_conclusive = keeps_rows && (round.is_table_empty || !outbox.can_overlook_rows());
-        let evidence = outbox.facts.evidence.take_if(|_| round.has_evidence);
-        let is_unrefuted = (evidence.as_ref())
-            .is_some_and(|evidence| evidence.is_certain || !is_conclusive && outbox.is_established());
-        let cause = evidence
-            .map(|evidence| evidence.cause)
-            .or(doubt.filter(|_| outbox.settled_at < self.doubt_at));
-        if is_unrefuted || !round.suspects.is_empty() {
-            self.is_alert_outdated = true;
-            // Overlooked rows can lie before the first suspect.
-            let first = round.suspects.first().filter(|_| is_conclusive || !is_unrefuted);
-            outbox.note_missed(round.suspects.len(), first.copied(), cause);
-            if outbox.halts() {
-                return self.halt_for(name);
+        let Some(mut round) = outbox.round.take() else { return };
+        // An UPDATE has changed the time of a row that the log has brought.
+        let is_read = |point: &Point| {
+            let key = outbox.facts.column.as_ref().and_then(|column| key_of(column, *point));
+            key.is_some_and(|key| self.read_rows.has_key(name, key))
+        };
+        let corrected = Vec::from_iter(round.suspects.extract_if(.., is_read));
+        outbox.note_corrected(corrected);
+        let rows = match &round.keys {
+            _ if !round.suspects.is_empty() => Rows::Missed,
+            _ if round.is_table_empty => Rows::Empty {
+                may_be_deleted: !self.has_cleanup && outbox.may_delete_rows(),
+            },
+            Some(keys) if round.is_truncated || !keys.is_empty() => Rows::Unmatched,
+            None if outbox.can_overlook_rows()
+                && outbox.age()
+                    != (TableAge::New {
+                        can_be_backfilled: true,
+                    }) =>
+            {
+                Rows::NeedKeys
             }
+            _ => Rows::Complete,
+        };
+        if outbox.facts.comeback.is_none() && round.is_table_empty && outbox.has_had_rows() {
+            outbox.facts.deletes_rows = true;
         }
-        outbox.close_round(&round, share);
-        if round.has_evidence {
-            self.unjudged.remove(name);
+        if self.judge(name, rows, Some(&round)) == Verdict::Halt {
+            return;
         }
-        if round.is_truncated || round.is_bounded && (self.is_halting || self.sweeps_left.is_some()) {
+        self.outboxes.change(name, self.clock).close_round(&round, share);
+        if round.is_truncated && round.keys.is_none()
+            || round.is_bounded && (self.is_halting || self.sweeps_left.is_some())
+        {
             self.schedule.due.insert(Arc::clone(name));
         }
         self.forget_answered_doubt();
+    }
+
+    /// Acts on the verdict about an outbox. `round` is `None` if its rows could not be asked for.
+    fn judge(&mut self, name: &Arc<str>, rows: Rows, round: Option<&Round>) -> Verdict {
+        let doubt = self.outboxes.common().doubt.clone();
+        let outbox = self.outboxes.change(name, self.clock);
+        let doubt = doubt.filter(|_| outbox.settled_at < self.doubt_at);
+        // Evidence that has come after the question needs its own answer.
+        let is_answer = round.is_none_or(|round| round.has_evidence);
+        let evidence = outbox.facts.evidence.clone().filter(|_| is_answer);
+        let suspicion = match (&evidence, &doubt) {
+            (Some(evidence), _) if evidence.is_certain => Suspicion::Certain,
+            (Some(_), _) => Suspicion::Evidence,
+            (None, Some(_)) => Suspicion::Doubt,
+            (None, None) => Suspicion::None,
+        };
+        let verdict = decide(suspicion, rows, outbox.age());
+        // Overlooked rows can lie before the first suspect.
+        let first = round.and_then(|round| round.suspects.first().copied());
+        let first = first.filter(|_| evidence.is_none() || !outbox.can_overlook_rows());
+        let cause = evidence.map(|evidence| evidence.cause).or(doubt);
+        outbox.needs_keys = verdict == Verdict::CompareKeys;
+        outbox.facts.evidence.take_if(|_| is_answer && !outbox.needs_keys);
+        self.is_alert_outdated |= verdict != Verdict::GoOn;
+        match verdict {
+            Verdict::GoOn => {}
+            Verdict::CompareKeys => {
+                self.unjudged.entry(Arc::clone(name)).or_insert(0);
+                return verdict;
+            }
+            Verdict::AlertPossibleLoss => outbox.facts.possible_loss = cause,
+            Verdict::AlertMissedRows | Verdict::Halt => {
+                outbox.note_missed(round.map_or(0, |round| round.suspects.len()), first, cause);
+            }
+        }
+        if verdict == Verdict::Halt {
+            self.halt_for(name);
+        } else if is_answer {
+            self.unjudged.remove(name);
+        }
+        verdict
     }
 
     fn forget_answered_doubt(&mut self) {
@@ -359,11 +440,21 @@ impl Comparison {
         let outbox = self.outboxes.change(&name, now);
         let is_outside_log = (outbox.listed.as_ref()).map_or(self.is_postgres, |listed| !listed.is_logged);
         let evidence = outbox.facts.evidence.as_ref();
-        let can_compare = match outbox.has_baseline {
-            _ if outbox.halts() || self.schedule.listing_failures >= MAX_FAILURES => false,
-            true => !is_outside_log,
-            false => evidence.is_none(),
-        };
+        let can_ask =
+            !outbox.halts() && self.schedule.listing_failures < MAX_FAILURES && outbox.failures < MAX_FAILURES;
+        let readable = outbox.listed.as_ref().and_then(|listed| listed.readable.clone());
+        let readable = readable.filter(|_| can_ask && !is_outside_log);
+        let is_readable = readable.is_some();
+        if let Some(table) = readable.filter(|_| outbox.needs_keys && evidence.is_some()) {
+            self.send_question(Asked::Rows(name), Question::Keys(table, self.horizon_xid));
+            return false;
+        }
+        let can_compare = can_ask
+            && if outbox.has_baseline {
+                !is_outside_log
+            } else {
+                evidence.is_none()
+            };
         if let Some(table) = outbox.comparable().filter(|_| can_compare).cloned() {
             let wants_all =
                 self.is_halting || self.sweeps_left.is_some() || evidence.is_some_and(|evidence| evidence.is_certain);
@@ -380,26 +471,27 @@ impl Comparison {
         if outbox.halts() || is_outside_log && (outbox.listed.is_some() || outbox.facts.evidence.is_some()) {
             self.unjudged.remove(&name);
         } else {
-            self.judge_without_rows(&name, known_at);
+            let rows = match &outbox.listed {
+                // A BLACKHOLE table is not listed.
+                None if !self.is_postgres && can_ask => Rows::Empty { may_be_deleted: true },
+                _ if is_readable => Rows::NeedKeys,
+                _ => Rows::Unreadable,
+            };
+            self.judge_without_rows(&name, rows, known_at);
         }
         true
     }
 
-    /// An outbox that cannot be compared halts only on evidence. This answers the doubts before `known_at`.
-    fn judge_without_rows(&mut self, name: &Arc<str>, known_at: Tick) {
+    /// Answers the doubts before `known_at` for an outbox that no growing column can compare.
+    fn judge_without_rows(&mut self, name: &Arc<str>, rows: Rows, known_at: Tick) {
+        if matches!(self.judge(name, rows, None), Verdict::Halt | Verdict::CompareKeys) {
+            return;
+        }
         let doubt = self.outboxes.common().doubt.clone();
         let outbox = self.outboxes.change(name, self.clock);
-        let gets_backfill =
-            outbox.facts.is_new && outbox.listed.as_ref().is_some_and(|listed| listed.can_be_backfilled);
-        let evidence = outbox.facts.evidence.take();
-        let is_gap = |evidence: &GapEvidence| evidence.is_certain || gets_backfill || outbox.is_established();
-        if let Some(evidence) = evidence.filter(is_gap) {
-            outbox.note_missed(0, None, Some(evidence.cause));
-            return self.halt_for(name);
-        }
         let was_in_doubt = std::mem::replace(&mut outbox.settled_at, known_at) < self.doubt_at;
         let is_gone = self.is_postgres && outbox.listed.is_none();
-        let is_used = !is_gone && (outbox.facts.has_had_rows || outbox.last_row_at > 0);
+        let is_used = !is_gone && outbox.has_had_rows();
         if let Some(cause) = doubt.filter(|_| was_in_doubt && is_used && !self.has_warned_of_doubt) {
             self.has_warned_of_doubt = true;
             log_failure!(
@@ -408,7 +500,6 @@ impl Comparison {
                     .with_remedy("run `tailpost check`, which says why the table is not compared with the log")
             );
         }
-        self.unjudged.remove(name);
         self.forget_answered_doubt();
     }
 
@@ -424,7 +515,13 @@ impl Comparison {
                 self.include_in_gap(name, lowest);
             }
         }
-        gap::open_gap(self.outboxes.store(), is_finished).or_else(|| self.schedule.final_failure.take())
+        let compared = self.outboxes.store();
+        let gap = if is_finished {
+            gap::unanswered_gap(compared)
+        } else {
+            gap::open_gap(compared, false)
+        };
+        gap.or_else(|| self.schedule.final_failure.take())
     }
 
     fn include_in_gap(&mut self, name: &Arc<str>, point: Point) {

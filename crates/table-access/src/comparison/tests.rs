@@ -3,7 +3,9 @@ use super::*;
 /// The comparison of a PostgreSQL stream. The test gives it the answers to its questions.
 fn comparison() -> Comparison {
     Comparison {
-        fields: OutboxFields::default(),
+        read_rows: ReadRows::default(),
+        loads: BTreeMap::new(),
+        horizon_xid: None,
         name_case: NameCase::Sensitive,
         is_postgres: true,
         has_cleanup: false,

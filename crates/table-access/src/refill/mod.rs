@@ -14,13 +14,13 @@ use tailpost_config::pipeline::find_column;
 use tailpost_core::position::{Checkpoint, HighestKeys, Horizon, LogCoordinates, RefilledOutbox, RowsBeforeGap};
 use tailpost_core::report::{Diagnosis, Failure, diagnosis};
 use tailpost_source::backfill_plan::named_order;
+use tailpost_source::channel::read_rows::name_in_log;
 use tailpost_source::error::GapKind;
 use tailpost_source::progress::table_progress::with_progress;
 use tailpost_source::{SourceError, SqlDialect, TableError};
 
 use super::backfill::plan::{TableToBackfill, pattern_matches_table};
 use crate::backfill::plan::{check_order_ambiguity, plan_tables};
-use crate::comparison::name_in_log;
 use crate::comparison::queries::query_highest_value;
 use crate::{ColumnUse, TableConnection, TableDescription, TimeColumn};
 

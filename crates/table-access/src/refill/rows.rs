@@ -6,12 +6,12 @@ use jiff::{SignedDuration, Timestamp};
 use tailpost_backfill::refill::bounds::RowBound;
 use tailpost_core::position::RowsBeforeGap;
 use tailpost_core::row::CellValue;
+use tailpost_source::channel::read_rows::name_in_log;
 use tailpost_source::{SourceError, TableError, TimeRange};
 use tailpost_time::future::EASTMOST;
 
 use crate::backfill::plan::TableToBackfill;
 use crate::comparison::column::sql_literal;
-use crate::comparison::name_in_log;
 use crate::{ColumnUse, TableConnection, TableDescription, TableMarks, TimeColumn, join_with_and};
 
 /// The application's clock may be this far ahead of ours.
@@ -43,6 +43,11 @@ pub(crate) fn uncertain_rows_condition(
     })
 }
 
+/// PostgreSQL's condition for the rows of this transaction and of later ones. A row has only the lower 32 bits of its transaction id.
+pub(crate) fn written_since_sql(xid: u64) -> String {
+    format!("age(xmin) BETWEEN 0 AND age('{}'::xid)", xid as u32)
+}
+
 fn after_horizon_condition(
     table: &TableDescription,
     time: Option<&TimeColumn>,
@@ -51,8 +56,6 @@ fn after_horizon_condition(
 ) -> Option<String> {
     let by_key = higher_keys_condition(table, before.keys.of(|name| table.matches_name_in_log(name)));
     if let Some(xid) = before.xid {
-        // A row has only the lower 32 bits of its transaction id.
-        let is_recent = format!("age(xmin) BETWEEN 0 AND age('{}'::xid)", xid as u32);
         // A marked row has the transaction id of its mark, which also shows that the row was read.
         let is_unmarked_or_new = marks.map(|marks| {
             format!(
@@ -61,7 +64,7 @@ fn after_horizon_condition(
                 by_key.as_deref().unwrap_or("FALSE")
             )
         });
-        return Some(join_with_and([Some(is_recent), is_unmarked_or_new]));
+        return Some(join_with_and([Some(written_since_sql(xid)), is_unmarked_or_new]));
     }
     let since = before
         .time_us
