@@ -424,6 +424,7 @@ impl BinlogAssembler {
                 target: target.cloned(),
                 schema: schema.to_owned(),
                 calls_function: matches!(verb, WriteKeyword::Select | WriteKeyword::Do),
+                may_insert: !matches!(verb, WriteKeyword::Update | WriteKeyword::Delete),
                 place: self.place.clone(),
             });
         }

@@ -160,6 +160,8 @@ pub(crate) struct LoggedStatement {
     pub(crate) schema: String,
     /// Whether only a stored function can have made the change.
     pub(crate) calls_function: bool,
+    /// Whether the statement may insert into its target, unlike an UPDATE or DELETE.
+    pub(crate) may_insert: bool,
     pub(crate) place: BinlogCoordinates,
 }
 

@@ -19,9 +19,10 @@ use crate::sql::statement::TableName;
 const MAX_CACHED_TABLES: usize = 1000;
 const ADVICE: &str = "A session or the server has binlog_format = STATEMENT or MIXED";
 
-/// The texts of the view or of the triggers behind each table's name. A text that the user may not see is empty.
+/// The texts of the view or of the triggers behind each table's name, for statements that may insert and for the others. A text
+/// that the user may not see is empty.
 #[derive(Debug, Default)]
-pub(super) struct IndirectWriters(HashMap<String, Vec<String>>);
+pub(super) struct IndirectWriters(HashMap<(String, bool), Vec<String>>);
 
 pub(crate) fn statement_doubt() -> Moment {
     Moment::Doubt(format!("a change was written to the binlog as a statement. {ADVICE}").into())
@@ -42,7 +43,11 @@ impl IndirectWriters {
             _ if statement.calls_function => (&statement.schema, &[String::new()][..], "a stored function".to_owned()),
             Some(target) => {
                 let means = format!("the view or a trigger of `{target}`");
-                (&target.schema, self.texts_of(target, options).await, means)
+                (
+                    &target.schema,
+                    self.texts_of(target, statement.may_insert, options).await,
+                    means,
+                )
             }
             None => (&statement.schema, &[][..], String::new()),
         };
@@ -72,13 +77,13 @@ impl IndirectWriters {
         moments
     }
 
-    async fn texts_of(&mut self, table: &TableName, options: &BinlogStreamOptions) -> &[String] {
-        let name = table.to_string();
+    async fn texts_of(&mut self, table: &TableName, may_insert: bool, options: &BinlogStreamOptions) -> &[String] {
+        let name = (table.to_string(), may_insert);
         if !self.0.contains_key(&name) {
             if self.0.len() >= MAX_CACHED_TABLES {
                 self.clear();
             }
-            let texts = query_texts(table, options).await.unwrap_or_else(|error| {
+            let texts = query_texts(table, may_insert, options).await.unwrap_or_else(|error| {
                 log_failure!(
                     debug,
                     error = error,
@@ -92,11 +97,16 @@ impl IndirectWriters {
     }
 }
 
-async fn query_texts(table: &TableName, options: &BinlogStreamOptions) -> Result<Vec<String>, MysqlError> {
+/// A view counts only if the statement `may_insert`, because an UPDATE or DELETE through a view adds no row by itself.
+async fn query_texts(
+    table: &TableName,
+    may_insert: bool,
+    options: &BinlogStreamOptions,
+) -> Result<Vec<String>, MysqlError> {
     let [schema, name] = [&table.schema, &table.name].map(|text| SqlDialect::Mysql.quote_literal(text));
     let statement = format!(
         "SELECT VIEW_DEFINITION FROM information_schema.VIEWS WHERE TABLE_SCHEMA = {schema} AND TABLE_NAME = {name} \
-         UNION ALL SELECT ACTION_STATEMENT FROM information_schema.TRIGGERS \
+         AND {may_insert} UNION ALL SELECT ACTION_STATEMENT FROM information_schema.TRIGGERS \
          WHERE EVENT_OBJECT_SCHEMA = {schema} AND EVENT_OBJECT_TABLE = {name}"
     );
     let mut client = options.endpoint.connect().await?;
