@@ -84,14 +84,13 @@ pub enum PostgresError {
     PublicationMissing { publication: String, remedy: String },
     #[error("publication `{publication}` does not exist, although this pipeline has run before: events may be missing")]
     #[remedy(
-        "if `publication` was changed in the file, change it back. If it was dropped, run {remedy}, note the answer \
-         of SELECT pg_current_wal_lsn(), and start again. The pipeline then publishes the events up to the drop, and \
-         halts if it cannot read the log after it"
+        "if `publication` was changed in the file, change it back. If it was dropped, run {remedy}, and start again. \
+         The pipeline then publishes the events up to the drop, and says whether later ones are missing"
     )]
     PublicationLost { publication: String, remedy: String },
     #[error(
-        "publication `{publication}` did not exist yet at the position where slot `{slot}` must continue ({detail}): \
-         a publication must be created before its slot"
+        "publication `{publication}` did not exist yet at the position where slot `{slot}` must continue ({detail}), \
+         so the log lacks the rows that were written until it was created"
     )]
     #[remedy("{}", self.remedies())]
     PublicationTooYoung {
@@ -436,9 +435,10 @@ impl DatabaseError for PostgresError {
             Self::SlotBusy { .. } => Fault::new(RecoveryAction::WaitForReader).maybe_overtaken(),
             Self::SlotCreatedMeanwhile { .. } => Fault::RETRY.maybe_overtaken(),
             Self::SlotAhead { .. } => Fault::gap(GapKind::LostLog).maybe_overtaken(),
-            Self::SlotLost { .. } | Self::SlotInvalidated { .. } | Self::SlotNotSynchronised { .. } => {
-                Fault::gap(GapKind::LostLog)
-            }
+            Self::SlotLost { .. }
+            | Self::SlotInvalidated { .. }
+            | Self::SlotNotSynchronised { .. }
+            | Self::PublicationTooYoung { .. } => Fault::gap(GapKind::LostLog),
             Self::Timeline { .. }
             | Self::OtherServer { .. }
             | Self::PastSwitchPoint { .. }
@@ -469,7 +469,6 @@ impl DatabaseError for PostgresError {
             Self::NothingKept { .. }
             | Self::Ownership(_)
             | Self::OlderTimeline { .. }
-            | Self::PublicationTooYoung { .. }
             | Self::PublicationLost { .. }
             | Self::TooLargeToCopy { .. }
             | Self::StartTooEarly { .. }
@@ -487,14 +486,12 @@ impl DatabaseError for PostgresError {
         match self {
             Self::Ownership(error) => error.remedies(),
             Self::OnStandby { source, .. } => source.remedies(),
-            Self::PublicationTooYoung { slot, .. } => remedies
+            Self::PublicationTooYoung { .. } => remedies
                 .with_advice("if the database has an older publication with these tables, name it in `publication`")
-                .with_accept_gap(format!(
-                    "otherwise run SELECT pg_replication_slot_advance('{slot}', pg_current_wal_lsn()), or better \
-                     with a position that you noted just after the publication's creation, and start once with \
-                     --accept-gap. The events before that position are lost, unless an outbox table still has their \
-                     rows: then give --refill instead"
-                )),
+                .with_accept_gap(
+                    "otherwise start once with --accept-gap, which needs one free replication slot; the events from \
+                     the time without the publication are lost",
+                ),
             Self::RenamedOutbox(error) => error.remedies(),
             Self::PrefixCase { prefix, .. } => remedies
                 .with_advice(format!("add `{prefix}` to `outbox.prefixes`"))

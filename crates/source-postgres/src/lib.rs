@@ -49,7 +49,7 @@ use tailpost_source::table_coverage::renamed_outboxes::RenamedRowPolicy;
 use tailpost_source::{
     LogChannel, PipelineIdentity, RecoveryOverride, SourceError, SourceOptions, TableCoverageReport,
 };
-use tailpost_table_access::comparison::{ComparisonStart, RowComparison};
+use tailpost_table_access::comparison::{ComparisonStart, RowComparison, find_open_gap};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
@@ -95,6 +95,7 @@ impl SlotReader {
             moments,
             seen,
             is_against_start,
+            is_bound_to_halt,
             facts,
             ..
         } = start;
@@ -125,15 +126,24 @@ impl SlotReader {
             log_end: log_end.into(),
             moments,
         };
-        let (comparison, is_diverted) =
-            match RowComparison::begin_stream(history.at(Position::Postgres(position.clone())), beginning, log) {
-                Ok(begun) => begun,
-                Err(gap) => {
-                    // Free the slot now, because a refill takes it at once.
-                    link.close().await;
-                    return Err(gap.into());
-                }
-            };
+        let start = history.at(Position::Postgres(position.clone()));
+        // A comparison would hold back the events before the gap, and wait for log that never comes.
+        let begun = if is_bound_to_halt && find_open_gap(&start, true).is_none() {
+            Ok((
+                RowComparison::default(),
+                log.begin_stream_or_divert_to_backfill(&start, recovery),
+            ))
+        } else {
+            RowComparison::begin_stream(start, beginning, log)
+        };
+        let (comparison, is_diverted) = match begun {
+            Ok(begun) => begun,
+            Err(gap) => {
+                // Free the slot now, because a refill takes it at once.
+                link.close().await;
+                return Err(gap.into());
+            }
+        };
         let (moments, catalog_checked) = (CatalogMoments::default(), starter.server.log_end);
         let horizons = log.batches.horizon_watch();
         if self.options.once {
@@ -170,6 +180,9 @@ impl SlotReader {
             progress_timeout: self.options.progress_timeout,
             until: (self.options.once && !is_diverted).then_some(log_end),
             report: self.report.clone(),
+            passes_missing_publication: !is_bound_to_halt
+                && !self.config.slot_kind.is_temporary()
+                && !selector.selects_any_ordinary_table(),
             starter: (!self.config.slot_kind.is_temporary()).then_some(starter),
         };
         let mut assembler = PgoutputAssembler::new(&database, selector.with_earlier_patterns(&left_out), position)

@@ -186,19 +186,12 @@ fn rows_written_before_the_publication_existed_halt_the_pipeline_with_cause_and_
         .batch_execute(&format!("CREATE PUBLICATION {} FOR TABLE o", bed.publication))
         .unwrap();
     let mut relay = bed.relay(&OUTBOX.edit("prefixes: [outbox]", "tables: [o]"));
-    let cause = [
-        &bed.publication,
-        &bed.slot,
-        "did not exist yet",
-        "pg_replication_slot_advance",
-    ];
+    let cause = [&bed.publication, &bed.slot, "did not exist yet", "--accept-gap"];
     relay.checked(1, &cause);
     relay.start();
     relay.wait_halted(&cause);
-    drop_slot(&bed);
-    relay.start_with(&["--from-slot"]);
-    relay.wait_ready();
     app.batch_execute("INSERT INTO o (payload) VALUES ('after')").unwrap();
+    relay.start_with(&["--accept-gap"]);
     relay.wait_settled(1);
     assert_eq!(bed.reader(&["events"]).exactly(1)[0].value_text(), Some("after"));
 }

@@ -12,7 +12,7 @@ use crate::connection::client::ReplicationClient;
 use crate::connection::control::SlotFacts;
 use crate::error::PostgresError;
 use crate::publication::PublicationCoverage;
-use crate::publication::age::check_publication_predates_slot;
+use crate::publication::age::{check_publication_predates_slot, passes_missing_publication};
 use crate::start::ownership::SlotOwnershipCheck;
 use crate::start::same_log_check::SameLogCheck;
 use crate::start::setup::{PostgresStartPlan, StartSettings, check_slot_kind, plan_start};
@@ -112,7 +112,12 @@ pub(super) async fn add_slot_findings(
             check_publication_predates_slot(control, std::future::ready(Ok(client)), config, unread_from).await?
     {
         // A later `start` may skip the rows that are older than the publication, so that case is only a warning.
-        findings.push(if from.is_some() || wanted.start == PostgresStart::Earliest {
+        let passes = from.is_some_and(|from| passes_missing_publication(control.version(), &selector, &from.history));
+        findings.push(if passes {
+            let text =
+                "was missing while the database was written, so the next start looks for rows that the log lacks";
+            Finding::warning("publication", text)
+        } else if from.is_some() || wanted.start == PostgresStart::Earliest {
             Finding::bad("publication", error.diagnosis())
         } else {
             Finding::warning("publication", error.diagnosis())

@@ -291,7 +291,7 @@ impl<'a> PublicationCoverage<'a> {
     pub(crate) fn publication_error(&self) -> Option<PostgresError> {
         let publication = self.config.publication.clone();
         let Some(found) = &self.publication else {
-            let remedy = "create the publication again".to_owned();
+            let remedy = "CREATE PUBLICATION with the pipeline's tables".to_owned();
             return Some(PostgresError::PublicationLost { publication, remedy });
         };
         if self.selector.selects_any_table() && !found.inserts {

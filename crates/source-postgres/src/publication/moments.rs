@@ -82,7 +82,7 @@ impl PublicationCoverage<'_> {
         let mut outbox_ids = self.outbox_table_oids();
         outbox_ids.extend(earlier.outbox_ids.iter().flatten());
         SeenCatalog {
-            revision: self.revision(),
+            revision: self.revision().or(earlier.revision),
             is_other_publication: false,
             outbox_ids: Some(outbox_ids),
             logged_ids: logged.map(|table| table.oid).collect(),
@@ -115,7 +115,8 @@ impl PublicationCoverage<'_> {
         };
         for table in self.named_outboxes().filter(was_selected) {
             let name = table.name.to_string();
-            if table.unlogged.is_none() && before.outbox_ids.as_ref().is_some_and(|ids| !ids.contains(&table.oid)) {
+            let is_new = before.outbox_ids.as_ref().is_some_and(|ids| !ids.contains(&table.oid));
+            if table.unlogged.is_none() && is_new {
                 moments.push(Moment::Created {
                     table: name.clone(),
                     id: Some(table.oid),
@@ -123,12 +124,13 @@ impl PublicationCoverage<'_> {
                     place: None,
                 });
             }
-            let cause = if before.logged_ids.contains(&table.oid) && lacking.contains(&name) {
+            let is_lacking = lacking.contains(&name) && (self.publication.is_some() || table.unlogged.is_some());
+            let cause = if before.logged_ids.contains(&table.oid) && is_lacking {
                 format!("publication `{publication}` lacked it or its INSERTs for a while, or it was unlogged")
             } else if !before.is_other_publication
                 && before
                     .revision
-                    .is_some_and(|revision| self.has_joined_since(revision, table))
+                    .is_some_and(|revision| self.may_have_lacked(revision, table, is_new))
             {
                 format!("it has joined publication `{publication}` anew")
             } else {

@@ -35,6 +35,14 @@ struct PublicationEntry {
     added_by: u32,
     /// Whether that transaction also created the table or schema.
     is_from_creation: bool,
+    /// Whether that transaction also gave the table its name, which rewrites the catalog's row of the table's type.
+    is_from_naming: bool,
+}
+
+impl PublicationEntry {
+    fn covers(&self, table: &TableFacts) -> bool {
+        self.member == table.oid || self.schema.as_ref() == Some(&table.name.schema)
+    }
 }
 
 impl PublicationCatalogRows {
@@ -42,17 +50,19 @@ impl PublicationCatalogRows {
     pub(super) async fn read(control: &ControlConnection, publication: &str) -> Result<Option<Self>, PostgresError> {
         const ACTION: &str = "read the publication's entries";
         let schemas = if control.version() >= PARTS_OF_TABLES {
-            "UNION ALL SELECT pnpubid, s.oid, pnnspid, nspname::text, s.xmin, n.xmin FROM pg_publication_namespace s \
+            "UNION ALL SELECT pnpubid, s.oid, pnnspid, nspname::text, s.xmin, n.xmin, n.xmin FROM pg_publication_namespace s \
                  JOIN pg_namespace n ON n.oid = pnnspid"
         } else {
             ""
         };
         let sql = format!(
-            "SELECT p.oid, p.xmin::text::oid, e.oid, e.prrelid, e.schema, e.added::text::oid, e.added = e.created \
+            "SELECT p.oid, p.xmin::text::oid, e.oid, e.prrelid, e.schema, e.added::text::oid, e.added = e.created, \
+             e.added = e.named \
              FROM pg_publication p LEFT JOIN (SELECT prpubid, r.oid, prrelid, NULL::text AS schema, r.xmin AS added, \
-             d.xmin AS created FROM pg_publication_rel r JOIN pg_depend d ON d.refclassid = 'pg_class'::regclass \
-             AND d.refobjid = prrelid AND d.classid = 'pg_type'::regclass AND d.deptype = 'i' {schemas}) e \
-             ON e.prpubid = p.oid WHERE pubname = $1"
+             d.xmin AS created, t.xmin AS named FROM pg_publication_rel r \
+             JOIN pg_depend d ON d.refclassid = 'pg_class'::regclass \
+             AND d.refobjid = prrelid AND d.classid = 'pg_type'::regclass AND d.deptype = 'i' \
+             JOIN pg_type t ON t.oid = d.objid {schemas}) e ON e.prpubid = p.oid WHERE pubname = $1"
         );
         let rows = control.query_rows(ACTION, &sql, &[&publication]).await?;
         let Some(first) = rows.first() else { return Ok(None) };
@@ -67,6 +77,7 @@ impl PublicationCatalogRows {
                     schema,
                     added_by: column_value(row, 5, ACTION)?,
                     is_from_creation: column_value(row, 6, ACTION)?,
+                    is_from_naming: column_value(row, 7, ACTION)?,
                 });
             }
         }
@@ -108,12 +119,23 @@ impl PublicationCoverage<'_> {
         new.map(move |entry| (entry, adoptions.contains(&entry.added_by)))
     }
 
-    /// Whether the table may have existed outside the publication since that was as `before`.
-    pub(super) fn has_joined_since(&self, before: PublicationRevision, table: &TableFacts) -> bool {
-        let mut late =
-            (self.entries_since(before)).filter(|(entry, is_adopted)| !is_adopted && !entry.is_from_creation);
-        self.rows.as_ref().is_some_and(|rows| rows.id != before.id)
-            || late.any(|(entry, _)| entry.member == table.oid || entry.schema.as_ref() == Some(&table.name.schema))
+    /// The new entries that may have come later than the table.
+    fn late_entries(&self, before: PublicationRevision, table: &TableFacts) -> impl Iterator<Item = &PublicationEntry> {
+        self.entries_since(before)
+            .filter(|(entry, is_adopted)| !is_adopted && !entry.is_from_creation && entry.covers(table))
+            .map(|(entry, _)| entry)
+    }
+
+    /// Whether the publication may have existed without this outbox since it was as `before`. The stream itself shows whether
+    /// anything was written while there was no publication. `is_new` says that the pipeline has not seen the table yet.
+    pub(super) fn may_have_lacked(&self, before: PublicationRevision, table: &TableFacts, is_new: bool) -> bool {
+        let Some(rows) = self.rows.as_ref().filter(|rows| rows.id != before.id) else {
+            return self
+                .late_entries(before, table)
+                .any(|entry| !(is_new && entry.is_from_naming));
+        };
+        let is_from_start = |entry: &PublicationEntry| entry.added_by == rows.set_by && entry.covers(table);
+        !self.publication.as_ref().is_some_and(|found| found.all_tables) && !rows.entries.iter().any(is_from_start)
     }
 
     /// A warning if the publication may have left out rows since it was as `before`. It is about the captured tables and the child
@@ -145,7 +167,7 @@ impl PublicationCoverage<'_> {
         let is_altered = !tables.is_empty()
             && before.set_by.is_some_and(|set_by| set_by != rows.set_by)
             && !self.entries_since(before).any(|(_, is_adopted)| is_adopted);
-        tables.retain(|table| self.has_joined_since(before, table));
+        tables.retain(|table| rows.id != before.id || self.late_entries(before, table).next().is_some());
         let change = match &tables[..] {
             [] => is_altered.then(|| "has been altered".to_owned())?,
             _ if rows.id != before.id => "has replaced the publication that was read before".to_owned(),

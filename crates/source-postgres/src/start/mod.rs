@@ -4,6 +4,7 @@ mod decision;
 mod first_start;
 pub(crate) mod log_end;
 pub(crate) mod long_wait;
+mod missing_publication;
 pub(crate) mod notice;
 pub(crate) mod ownership;
 pub(crate) mod same_log_check;

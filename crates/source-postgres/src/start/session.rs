@@ -18,6 +18,7 @@ use tailpost_table_access::comparison::Moment;
 use super::decision::{catch_up_with_copied_slot, describe_accepted_gap};
 use super::first_start::alert_while_slot_is_missing;
 use super::long_wait::{IdleConnection, StartStep};
+use super::missing_publication::plan_for_missing_publication;
 use super::ownership::{SlotAdmission, SlotOwnershipCheck};
 use super::same_log_check::SameLogCheck;
 use super::setup::{PostgresStartPlan, StartSettings, check_slot_kind, log_identity_marker_at_start, plan_start};
@@ -30,7 +31,7 @@ use crate::connection::server_choice::{ConnectedServer, UsableServerSearch};
 use crate::error::PostgresError;
 use crate::monitor::{horizon, replay_slot};
 use crate::publication::adoption::TableAdopter;
-use crate::publication::age::check_publication_predates_slot;
+use crate::publication::age::{check_publication_predates_slot, passes_missing_publication};
 use crate::publication::moments::SeenCatalog;
 use crate::publication::{PublicationCoverage, readers};
 use crate::stream::socket::ReplicationSocket;
@@ -65,6 +66,8 @@ pub(crate) struct StreamStart {
     pub(crate) seen: SeenCatalog,
     /// Whether the stream starts at the slot's position although `start` is `latest`.
     pub(crate) is_against_start: bool,
+    /// Whether the stream will halt at a transaction from a time when the publication did not exist.
+    pub(crate) is_bound_to_halt: bool,
     pub(crate) facts: DatabaseFacts,
     may_alter_publication: bool,
 }
@@ -378,7 +381,12 @@ impl StreamOpener<'_> {
                 .await?;
         }
 
-        let plan = plan_start(from, &starter.server, slot.as_ref(), wanted)?;
+        let mut plan = plan_start(from, &starter.server, slot.as_ref(), wanted)?;
+        // A slot is held only if it is readable.
+        let is_bound_to_halt = matches!(replication, ReplicationPhase::Asking { .. })
+            && !config.slot_kind.is_temporary()
+            && !passes_missing_publication(reached.control.version(), self.selector, &history)
+            && Box::pin(plan_for_missing_publication(reached, &mut plan, recovery)).await?;
         let mut history = from
             .map(|saved| plan.continue_history(saved, history, recovery))
             .unwrap_or_default();
@@ -424,6 +432,7 @@ impl StreamOpener<'_> {
             moments,
             seen,
             may_alter_publication,
+            is_bound_to_halt,
             is_against_start: config.start == PostgresStart::Latest && wanted.start != PostgresStart::Latest,
             facts: DatabaseFacts {
                 encoding: starter.encoding,

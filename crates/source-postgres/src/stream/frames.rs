@@ -3,6 +3,8 @@
 use bytes::Buf;
 use tailpost_clients::postgres::backend::{log_notice, parse_error_or_notice};
 use tailpost_clients::postgres::{PostgresClientError, PostgresServerError};
+use tailpost_core::position::{GapEvidence, Lsn};
+use tailpost_table_access::comparison::Moment;
 
 use super::socket::peek_frame_tag_and_len;
 use super::{BATCH_EVENTS, MAX_REPORT, WalStream, WalStreamOptions, XLOG_DATA_OVERHEAD};
@@ -72,10 +74,13 @@ impl WalStream {
                     let notice = parse_error_or_notice(frame)?;
                     // If the publication is missing, PostgreSQL 18 only warns and skips the rows. Older servers end the
                     // stream.
-                    if notice.is_missing_publication() {
+                    if !notice.is_missing_publication() {
+                        log_notice(&notice);
+                    } else if options.passes_missing_publication {
+                        self.note_missing_publication(options);
+                    } else {
                         return Err(publication_newer_than_slot_error(options, notice.message));
                     }
-                    log_notice(&notice);
                 }
                 b'S' => {}
                 // CopyDone or CommandComplete means a shutdown. The server sends only CommandComplete if all of its log
@@ -89,6 +94,30 @@ impl WalStream {
                 }
             }
         }
+    }
+
+    /// The warning does not name the changed table, and comes only for the first one. So each outbox may lack rows.
+    fn note_missing_publication(&mut self, options: &WalStreamOptions) {
+        let cause = format!(
+            "the database was written while publication `{}` did not exist",
+            options.publication
+        );
+        let evidence = GapEvidence {
+            cause: cause.into(),
+            is_certain: false,
+        };
+        // That transaction ends after the processed log.
+        let place = Some(Lsn(self.assembler.fully_processed_lsn().0 + 1).into());
+        let moments = options
+            .report
+            .selected_tables()
+            .into_iter()
+            .map(|table| Moment::Evidence {
+                table,
+                evidence: evidence.clone(),
+                place,
+            });
+        self.assembler.moments.extend(moments);
     }
 
     fn feed_message_to_assembler(&mut self, body: bytes::Bytes) -> Result<(), PostgresError> {

@@ -104,6 +104,8 @@ pub(crate) struct WalStreamOptions {
     /// If set, the stream ends once all events before this LSN are sent to the relay.
     pub(crate) until: Option<Lsn>,
     pub(crate) report: TableCoverageReport,
+    /// Whether the server's warning of a missing publication is left to the comparison. Otherwise it ends the stream.
+    pub(crate) passes_missing_publication: bool,
     /// Starts a replacement stream when the running stream may not confirm; `None` for a temporary slot, which ends
     /// with its connection.
     pub(crate) starter: Option<ReplicationStarter>,

@@ -97,6 +97,7 @@ fn start(room: usize) -> Peer {
     );
     let stream = tokio::spawn(async move {
         let options = WalStreamOptions {
+            passes_missing_publication: false,
             slot: "s".to_owned(),
             publication: "p".to_owned(),
             stall_timeout: Duration::from_secs(60),
