@@ -53,9 +53,9 @@ fn each_module_that_has_a_target_of_its_own_is_in_its_profile() {
 
 #[test]
 fn each_test_in_the_table_of_guarantees_exists_and_is_not_ignored() {
-    // A plain test, or an `over_each!` with a database that has no `#[ignore]`.
+    // A plain test, or an `over_each!` or `scenario!` with a database that has no `#[ignore]`.
     let running = Regex::new(
-        r"[^\]](?-u)\n *#\[(?:tokio::)?test[ -~]*\n *(?:async )?fn (\w+)|(?-u)over_each\w*!\(\s*(\w+):(?:[\s\w#\[\],]*,)?\s*\w",
+        r"[^\]](?-u)\n *#\[(?:tokio::)?test[ -~]*\n *(?:async )?fn (\w+)|(?-u)(?:over_each\w*|scenario)!\(\s*(\w+):(?:[\s\w#\[\],]*,)?\s*\w",
     ).unwrap();
     let code = String::from_iter(rust_files(&["tests", "crates/relay"]).into_iter().map(|file| file.code));
     let running = Vec::from_iter(running.captures_iter(&code).map(|found| found.extract::<1>().1[0]));

@@ -17,6 +17,7 @@ mod memory;
 mod no_progress;
 mod no_silent_gap;
 mod ordering;
+mod ordinary_year;
 mod outage;
 mod refill;
 pub(crate) mod resume;

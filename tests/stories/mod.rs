@@ -4,7 +4,7 @@ mod database_upgrade;
 mod day_two;
 mod debezium;
 mod examples;
-mod first_use;
+pub(crate) mod first_use;
 mod many_tables;
 mod production;
 mod runbook;

@@ -5,7 +5,7 @@ mod database_per_tenant;
 mod guide;
 mod kafka_login;
 mod known_tables;
-mod newcomer;
+pub(crate) mod newcomer;
 mod next_database;
 mod options;
 mod page;
