@@ -160,7 +160,7 @@ fn prepared_and_streamed_transactions_are_refused() {
                         "{file}: {comment}"
                     );
                 }
-                "StreamStart" | "StreamStop" | "StreamAbort" | "StreamCommit" => {
+                "StreamStart" | "StreamStop" | "StreamCommit" => {
                     assert!(
                         matches!(decode(payload), Err(DecodeError::Streamed { .. })),
                         "{file}: {comment}"
@@ -177,7 +177,7 @@ fn prepared_and_streamed_transactions_are_refused() {
             refused.insert(name);
         }
     }
-    assert_eq!(refused.len(), 9, "{refused:?}");
+    assert_eq!(refused.len(), 8, "{refused:?}");
 }
 
 /// Returns the rows of a change, the old row first. Table descriptions are added to `relations`.
@@ -347,6 +347,7 @@ fn render(message: &PgoutputMessage<'_>) -> String {
             format!("Commit flags={flags} lsn={commit_lsn} end_lsn={end_lsn} time={time}")
         }
         PgoutputMessage::Origin { lsn, name } => format!("Origin commit_lsn={lsn} name={}", render_text(name)),
+        PgoutputMessage::StreamAbort => "StreamAbort".to_owned(),
         PgoutputMessage::Relation(relation) => render_relation(relation),
         PgoutputMessage::Type { id, schema, name } => format!("Type oid={id} {schema}.{name}"),
         PgoutputMessage::Insert { relation, new } => format!("Insert rel={relation} N{}", render_tuple(new)),

@@ -456,6 +456,7 @@ impl PgoutputAssembler {
                         .register_relation(&relation, is_reread, self.xid_ahead_of_catalog().is_some());
             }
             PgoutputMessage::Type { id, schema, name } => self.tables.relations.register_type(id, schema, name),
+            PgoutputMessage::StreamAbort => {}
             PgoutputMessage::Origin { lsn, name } => {
                 if let Some(unit) = &mut self.unit {
                     let name = name.to_owned();

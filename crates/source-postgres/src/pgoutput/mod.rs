@@ -87,6 +87,9 @@ pub(crate) enum PgoutputMessage<'p> {
         /// The application's bytes. They may be empty and need not be UTF-8.
         content: Bytes,
     },
+    /// PostgreSQL 18.0 to 18.6 send this after a large rollback, although they have streamed nothing (bug 19616).
+    /// A Stream Start fails to decode, so there are never changes to discard.
+    StreamAbort,
 }
 
 /// A table's description, which the server sends before its first change and again when it has changed.
@@ -189,8 +192,9 @@ pub(crate) fn decode(payload: &Bytes) -> Result<PgoutputMessage<'_>, DecodeError
         b'R' => decode_relation(&mut reader).map(PgoutputMessage::Relation),
         b'Y' => decode_type(&mut reader),
         b'O' => decode_origin(&mut reader),
+        b'A' => decode_stream_abort(&mut reader),
         b'b' | b'P' | b'K' | b'r' | b'p' => Err(DecodeError::TwoPhase { tag }),
-        b'S' | b'E' | b'A' | b'c' => Err(DecodeError::Streamed { tag }),
+        b'S' | b'E' | b'c' => Err(DecodeError::Streamed { tag }),
         _ => Err(DecodeError::UnknownTag { tag }),
     }?;
     reader.check_fully_read()?;
@@ -219,6 +223,12 @@ fn decode_origin<'p>(reader: &mut MessageReader<'p>) -> Result<PgoutputMessage<'
         lsn: reader.read_lsn("origin LSN")?,
         name: reader.read_c_string("origin name")?,
     })
+}
+
+fn decode_stream_abort<'p>(reader: &mut MessageReader<'p>) -> Result<PgoutputMessage<'p>, DecodeError> {
+    reader.read_u32("transaction id")?;
+    reader.read_u32("subtransaction id")?;
+    Ok(PgoutputMessage::StreamAbort)
 }
 
 fn decode_relation<'p>(reader: &mut MessageReader<'p>) -> Result<RelationMessage<'p>, DecodeError> {
@@ -370,7 +380,7 @@ mod tests {
                 Err(DecodeError::TwoPhase { tag: MessageTag(tag) })
             );
         }
-        for tag in *b"SEAc" {
+        for tag in *b"SEc" {
             assert_eq!(
                 decode(&Bytes::from(vec![tag, 0])),
                 Err(DecodeError::Streamed { tag: MessageTag(tag) })
