@@ -22,6 +22,7 @@
 # Environment, read at each start (pg15@ruin reads PG15_RUIN_OPTS and PG15_RUIN_PORT; its OPTS default to PG15_OPTS):
 #   PG15_OPTS="-c max_slot_wal_keep_size=4MB"   more server options      PG15_INITDB_OPTS="--wal-segsize=1"
 #   MYSQL_OPTS="--binlog-row-image=MINIMAL"     more server options      MYSQL_INITDB_OPTS="--lower-case-table-names=1"
+#   MYSQL_ENCRYPTED=1  MARIADB_ENCRYPTED=1      an encrypted binlog
 #   PG17_B_STANDBY_OF=pg17@a   the first start copies that running server, and replicates from it until `SELECT pg_promote()`
 #   MONGODB_OPTS="--oplogSize 1"                more server options      MONGODB_SHARDED=1   a cluster of two shards
 #   MONGODB_B_JOINS=mongodb@a                   one more member in the replica set of that running server

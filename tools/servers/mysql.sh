@@ -11,6 +11,7 @@
 # This file adds native_user if the server has mysql_native_password, and ed25519_user if it has the ed25519 plugin.
 # On the socket, root needs no password.
 # The option GALERA makes MariaDB a Galera node: `new` starts a cluster, and the name of a node joins that node's cluster.
+# The option ENCRYPTED=1 encrypts the binlog, with a key in the server's folder.
 
 mysql_name() { echo "$1"; }
 mysql_pid() { cat "$dir/pid"; }
@@ -128,6 +129,7 @@ mysql_start() {
   fi
   mysql_settings >"$dir/server.cnf"
   [ -z "$(option GALERA)" ] || mysql_galera_settings >>"$dir/server.cnf"
+  [ -z "$(option ENCRYPTED)" ] || mysql_encryption_settings >>"$dir/server.cnf"
   # After a crash, the old socket's lock file contains a pid that another process may have by now.
   rm -f "$dir"/socket*
   [ ! -e "$dir/log" ] || mv "$dir/log" "$dir/log.before"
@@ -214,6 +216,23 @@ innodb-autoinc-lock-mode = 2
 gtid-strict-mode = OFF
 log-slave-updates = ON
 SETTINGS
+}
+
+# MySQL looks for its keyring's files beside its program and its plugins, so this changes `daemon` to a private copy.
+mysql_encryption_settings() {
+  if [[ $name = mariadb* ]]; then
+    [ -e "$dir/keys" ] || echo "1;$(openssl rand -hex 32)" >"$dir/keys"
+    printf '%s\n' 'plugin-load-add = file_key_management' "file-key-management-filename = $dir/keys" 'encrypt-binlog = ON'
+    return
+  fi
+  mkdir -p "$dir/bin" "$dir/plugin"
+  ln -f "$daemon" "$dir/bin" 2>/dev/null || cp "$daemon" "$dir/bin"
+  ln -sfn "$home/lib" "$dir/lib"
+  cp "$home/lib/plugin/component_keyring_file.so" "$dir/plugin"
+  echo '{"components": "file://component_keyring_file"}' >"$dir/bin/mysqld.my"
+  echo "{\"path\": \"$dir/keys\", \"read_only\": false}" >"$dir/plugin/component_keyring_file.cnf"
+  daemon=$dir/bin/mysqld
+  printf '%s\n' "plugin-dir = $dir/plugin" 'binlog-encryption = ON'
 }
 
 mysql_tls_settings() {

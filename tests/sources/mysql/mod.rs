@@ -6,6 +6,7 @@ mod check;
 mod clusters;
 mod compressed;
 mod connection;
+mod encrypted;
 mod failover;
 mod gaps;
 mod lock;

@@ -42,7 +42,19 @@ impl Binlog {
 
     /// Like `own`, with more server options.
     pub fn own_with(self, options: &str) -> (MysqlBed, OwnServer) {
-        let server = OwnServer::mysql(self.flavor(), &format!("{} {options}", self.options()));
+        self.with_bed(OwnServer::mysql(
+            self.flavor(),
+            &format!("{} {options}", self.options()),
+        ))
+    }
+
+    /// Like `own`, with an encrypted binlog. The server has the default version, because older ones lack a keyring.
+    pub fn own_encrypted(self) -> (MysqlBed, OwnServer) {
+        let settings = [("OPTS", self.options()), ("ENCRYPTED", "1")];
+        self.with_bed(OwnServer::start(self.flavor().name(), &settings))
+    }
+
+    fn with_bed(self, server: OwnServer) -> (MysqlBed, OwnServer) {
         let bed = MysqlBed::on(self.flavor(), &server);
         bed.app().run("ALTER TABLE outbox MODIFY payload INT").unwrap();
         (bed, server)
@@ -95,8 +107,11 @@ pub fn purge_all(bed: &MysqlBed) {
 
 /// Where the server's binlog ends.
 pub fn log_end(bed: &MysqlBed) -> BinlogCoordinates {
-    let files: Vec<mysql_async::Row> = bed.admin().query("SHOW BINARY LOGS").unwrap();
-    let last = files.last().expect("a file");
+    let status = |statement| bed.admin().query_first(statement);
+    let last: Option<mysql_async::Row> = status("SHOW BINARY LOG STATUS")
+        .or_else(|_| status("SHOW MASTER STATUS"))
+        .unwrap();
+    let last = last.expect("a file");
     BinlogCoordinates {
         file: last.get::<String, _>(0).unwrap().into(),
         pos: last.get(1).unwrap(),

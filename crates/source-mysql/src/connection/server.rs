@@ -38,7 +38,7 @@ pub(crate) struct MysqlServerInfo {
     pub(crate) identity: ServerIdentity,
     pub(crate) variables: ServerVariables,
     pub(crate) gtids: LogGtids,
-    /// The binlog's files with their sizes in bytes, oldest first; never empty.
+    /// The binlog's files with the positions of their ends, oldest first; never empty.
     pub(crate) files: Vec<BinlogCoordinates>,
 }
 
@@ -144,16 +144,23 @@ impl MysqlServerInfo {
     }
 }
 
-/// The binlog's files, oldest first, each with its size.
+/// The header of a file under MySQL's `binlog_encryption`. The file's size includes it, and positions do not.
+const ENCRYPTION_HEADER_BYTES: u64 = 512;
+
+/// The binlog's files, oldest first, each with the position of its end.
 pub(crate) async fn query_binlog_files(client: &mut MysqlClient) -> Result<Vec<BinlogCoordinates>, MysqlError> {
     let rows = client.query("list the binlog files", "SHOW BINARY LOGS").await?;
     let file = |row: &[Option<String>]| {
-        let [Some(file), Some(size), ..] = row else {
+        let [Some(file), Some(size), encrypted @ ..] = row else {
             return None;
+        };
+        let header = match encrypted {
+            [Some(encrypted), ..] if encrypted == "Yes" => ENCRYPTION_HEADER_BYTES,
+            _ => 0,
         };
         Some(BinlogCoordinates {
             file: Arc::from(file.as_str()),
-            pos: size.parse().ok()?,
+            pos: size.parse::<u64>().ok()?.saturating_sub(header),
         })
     };
     rows.iter()
