@@ -134,7 +134,7 @@ groups:
           summary: "Pipeline {{ $labels.pipeline }} retries many events"
           description: "{{ $value | humanize }} events are being retried. tailpost status names the oldest, with their errors."
       - alert: TailpostPendingEvents
-        expr: tailpost_pending_events + tailpost_in_flight_events * (tailpost_oldest_unpublished_seconds >= bool 1) >= 200
+        expr: (tailpost_pending_events + tailpost_in_flight_events) * (tailpost_oldest_unpublished_seconds >= bool 60) >= 200
         for: 5m
         labels: {severity: warning}
         annotations:

@@ -351,11 +351,15 @@ impl PipelineReport {
         self.sinks.iter().map(|sink| sink.skipped_by_policy).sum()
     }
 
-    /// Number of events that were read and wait to be published. Events in flight count once the oldest is a second old,
-    /// because a healthy pipeline under load has many of them, but only briefly.
+    /// Number of events that were read and wait to be published. They count only if the oldest is late, because a healthy
+    /// pipeline has many of them after a burst, but only briefly.
     pub(super) fn count_waiting_events(&self) -> u64 {
-        let is_overdue = self.oldest_unpublished_seconds >= 1.0;
-        self.states.pending.events_read + if is_overdue { self.states.claimed } else { 0 }
+        u64::from(self.has_late_events()) * (self.states.pending.events_read + self.states.claimed)
+    }
+
+    /// Whether the oldest unpublished event is a minute old.
+    pub(super) fn has_late_events(&self) -> bool {
+        self.oldest_unpublished_seconds >= 60.0
     }
 
     /// One line for each sink whose target refuses every event in the same way.

@@ -11,9 +11,6 @@ use crate::problems::{Problem, ProblemKind, add_if_new};
 use crate::report::PipelineReport;
 use crate::status_lines::{StatusSeverity, status_severity};
 
-/// A ready pipeline is late if its oldest unpublished event is this old.
-const LATE_SECONDS: f64 = 60.0;
-
 /// The most urgent level comes first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Urgency {
@@ -94,7 +91,7 @@ impl Health {
                 .describe_rows_kept_by_cleanup()
                 .map(|cause| ("kept rows", cause)),
         );
-        if pipeline.oldest_unpublished_seconds >= LATE_SECONDS {
+        if pipeline.has_late_events() {
             warnings.push(("late", "an event has waited for more than a minute".into()));
         }
         if pipeline.skipped_by_policy_count() > trend.older_skipped_by_policy {

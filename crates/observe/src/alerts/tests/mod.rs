@@ -59,10 +59,12 @@ fn an_alert_fires_at_its_threshold_and_not_below() {
         (
             PipelineReport {
                 states: states(0, 199),
+                oldest_unpublished_seconds: 60.0,
                 ..streaming()
             },
             PipelineReport {
                 states: states(0, 200),
+                oldest_unpublished_seconds: 60.0,
                 ..streaming()
             },
             AlertKind::PendingEvents,
@@ -208,10 +210,11 @@ fn each_alert_kind_serializes_to_its_name() {
 }
 
 #[test]
-fn in_flight_events_count_toward_the_pending_alert_once_overdue() {
-    for (seconds, expected) in [(0.1, vec![]), (3.0, vec![AlertKind::PendingEvents])] {
+fn a_burst_raises_the_pending_alert_only_once_its_events_have_waited() {
+    for (seconds, expected) in [(0.1, vec![]), (59.0, vec![]), (60.0, vec![AlertKind::PendingEvents])] {
         let mut pipeline = streaming();
         pipeline.states.claimed = 5000;
+        pipeline.states.pending.events_read = 5000;
         pipeline.oldest_unpublished_seconds = seconds;
         let alerts = find_pipeline_alerts(&pipeline, pipeline.since, &AlertThresholds::default());
         assert_eq!(alerts.iter().map(|alert| alert.alert).collect::<Vec<_>>(), expected);
