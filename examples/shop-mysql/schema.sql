@@ -1,5 +1,5 @@
 -- The application's table and its two outboxes. A row that is inserted into a BLACKHOLE table goes only to the binlog, so
--- there is nothing to delete. On MariaDB, first load the engine once: INSTALL SONAME 'ha_blackhole'
+-- there is nothing to delete. On MariaDB, first load the engine on the server and each replica: INSTALL SONAME 'ha_blackhole'
 CREATE DATABASE shop;
 
 CREATE TABLE shop.orders (

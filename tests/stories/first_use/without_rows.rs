@@ -7,7 +7,7 @@ use super::newcomer::Newcomer;
 use super::next_database::psql;
 use super::page::{assert_shows, snippets};
 use crate::support::server::OwnServer;
-use crate::support::{Bed, Db, EditText, over_each};
+use crate::support::{Bed, DEADLINE, Db, EditText, eventually, over_each};
 
 const MESSAGES: &str = include_str!("../../../docs/outbox-messages.md");
 const BLACKHOLE: &str = include_str!("../../../docs/outbox-blackhole.md");
@@ -48,7 +48,8 @@ fn the_guide_for_blackhole_delivers_records_with_their_own_ids_and_stores_no_row
     let [setup, steps @ ..] = snippets::<6>(&user.with_own_names(BLACKHOLE));
     // The tests have no `mysql` client.
     user.admin.run(setup.split('"').nth(1).unwrap());
-    let init = setup.edit("mysql -u", ":");
+    // The relays of other tests look like replicas.
+    let init = setup.edit("mysql -u", ":") + "\nsed -i 's/blackhole = FALSE/blackhole = TRUE/' setup.sql";
     let said = user.run_in_shell(&init);
     user.run_printed_sql();
     if said.contains("only a draft") {
@@ -71,13 +72,24 @@ fn the_guide_for_blackhole_delivers_records_with_their_own_ids_and_stores_no_row
     );
 
     // A later `init` finds the table, and its script creates the same one on the next server.
-    user.init(&["--table", "outbox"]);
+    assert!(!user.init(&["--table", "outbox"]).stdout.contains(": unused_key"));
     assert!(user.read("setup.sql").contains("ENGINE = BLACKHOLE"));
 }
 
 #[test]
-fn the_script_installs_the_blackhole_engine_on_mariadb() {
-    let server = OwnServer::of(Db::Mariadb, "");
+fn the_script_installs_the_blackhole_engine_on_mariadb_and_stops_no_replica() {
+    let (server, replica) = (
+        OwnServer::of(Db::Mariadb, ""),
+        OwnServer::of(Db::Mariadb, "--server-id=2"),
+    );
+    let port = server.client(&["-Ne", "SELECT @@port"]);
+    replica.client(&[
+        "-e",
+        &format!(
+            "CHANGE MASTER TO MASTER_HOST = '127.0.0.1', MASTER_PORT = {port}, \
+             MASTER_USER = 'admin', MASTER_PASSWORD = 'admin-pw'; START SLAVE"
+        ),
+    ]);
     let user = Newcomer::in_bed(Bed::on(Db::Mariadb, &server));
     user.create_role();
     let mut root = user.bed.admin();
@@ -87,7 +99,33 @@ fn the_script_installs_the_blackhole_engine_on_mariadb() {
             .stdout
             .contains("INSTALL SONAME")
     );
-    root.run(user.read("setup.sql").repeat(2).trim());
+    let end = root.text("SELECT @@gtid_binlog_pos");
+    replica.client(&[
+        "-e",
+        &format!("DO MASTER_GTID_WAIT('{end}', 60); UNINSTALL SONAME 'ha_blackhole'"),
+    ]);
+    let script = user.read("setup.sql");
+    let refusal = user.bed.admin().try_run(script.trim()).unwrap_err();
+    assert!(format!("{refusal:?}").contains("a replica is connected"), "{refusal:?}");
+
+    replica.client(&["-e", "INSTALL SONAME 'ha_blackhole'"]);
+    root.run((script.edit("blackhole = FALSE", "blackhole = TRUE") + &script).trim());
+    let engine = "SELECT ENGINE FROM information_schema.TABLES WHERE TABLE_SCHEMA = '<name>' AND TABLE_NAME = 'outbox'";
+    let engine = user.bed.fill(engine);
+    assert_eq!(root.text(&engine), "BLACKHOLE");
+    eventually(DEADLINE, "the replica's table", || {
+        replica.client(&["-Ne", &engine]).trim() == "BLACKHOLE"
+    });
+}
+
+#[test]
+fn the_script_creates_a_blackhole_table_on_a_server_that_requires_primary_keys() {
+    let user = Newcomer::without_role(Db::Mysql);
+    user.create_role();
+    user.init(&["--new-outbox", "--blackhole"]);
+    let mut root = user.bed.admin();
+    root.run("SET SESSION sql_require_primary_key = ON");
+    root.run(user.read("setup.sql").trim());
     let engine = "SELECT ENGINE FROM information_schema.TABLES WHERE TABLE_SCHEMA = '<name>' AND TABLE_NAME = 'outbox'";
     assert_eq!(root.text(&user.bed.fill(engine)), "BLACKHOLE");
 }

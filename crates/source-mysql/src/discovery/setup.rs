@@ -11,7 +11,7 @@ use tailpost_source::discovery::{FoundTable, NEW_OUTBOX, NewOutbox, OutboxPlan, 
 
 use super::{MysqlDiscovery, quote_name};
 use crate::connection::managed::remedy_for_global_variable;
-use crate::connection::server::ServerVariables;
+use crate::connection::server::{ServerVariables, quote_literal};
 use crate::error::MysqlError;
 use crate::history::schema::quoted_table_name;
 use crate::start::session::{is_full_row_image, register_as_replica};
@@ -103,7 +103,7 @@ impl MysqlDiscovery {
             if let Some((sql, limit)) = texts.find_map(|sql| Some((sql, size_limit_of_own_outbox(sql)?))) {
                 let is_blackhole = sql.contains(") ENGINE=BLACKHOLE");
                 if is_blackhole {
-                    self.plan_blackhole_engine(setup).await?;
+                    self.plan_blackhole_engine(&table.schema, false, setup).await?;
                 }
                 setup.add_to_script(&create_outbox_statement(&name, limit, is_blackhole));
             }
@@ -139,10 +139,8 @@ impl MysqlDiscovery {
         new: &NewOutbox,
         setup: &mut ServerSetup,
     ) -> Result<(), SourceError> {
-        let name = format!(
-            "{}.{NEW_OUTBOX}",
-            quote_name(self.database.as_deref().unwrap_or_default())
-        );
+        let database = self.database.clone().unwrap_or_default();
+        let name = format!("{}.{NEW_OUTBOX}", quote_name(&database));
         let exists = self.list_tables().await?.iter().any(|table| table.name == NEW_OUTBOX);
         if exists {
             setup.other_steps.push(diagnosis!(
@@ -150,7 +148,7 @@ impl MysqlDiscovery {
             ));
         }
         if new.is_blackhole {
-            self.plan_blackhole_engine(setup).await?;
+            self.plan_blackhole_engine(&database, !exists, setup).await?;
         }
         setup.add(
             create_outbox_statement(&name, &new.max_event_bytes.to_string(), new.is_blackhole),
@@ -166,7 +164,12 @@ impl MysqlDiscovery {
     }
 
     /// The engine is a plugin in MariaDB. Some services have removed it from MySQL.
-    async fn plan_blackhole_engine(&mut self, setup: &mut ServerSetup) -> Result<(), MysqlError> {
+    async fn plan_blackhole_engine(
+        &mut self,
+        database: &str,
+        is_table_missing: bool,
+        setup: &mut ServerSetup,
+    ) -> Result<(), MysqlError> {
         const INSTALL: &str = "INSTALL SONAME 'ha_blackhole'";
         const LIST: &str = "SELECT 1 FROM information_schema.ENGINES WHERE ENGINE = 'BLACKHOLE' AND SUPPORT <> 'NO'";
         let is_missing = self.client.query("list the storage engines", LIST).await?.is_empty();
@@ -175,6 +178,7 @@ impl MysqlDiscovery {
             if is_missing {
                 setup.add_missing(INSTALL.to_owned());
             }
+            setup.add(require_engine_on_replicas(database), is_table_missing);
         } else if is_missing {
             setup
                 .other_steps
@@ -251,9 +255,9 @@ impl MysqlDiscovery {
 
 fn create_outbox_statement(quoted_name: &str, max_event_bytes: &str, is_blackhole: bool) -> String {
     // BLACKHOLE counts from 1 in each statement, and MySQL refuses a default such as UUID() there. So that table has no
-    // id, and its events get theirs from the binlog.
+    // id, and its events get theirs from the binlog. It has a key only because of `sql_require_primary_key`.
     let (id, index, engine) = if is_blackhole {
-        ("", "", "BLACKHOLE")
+        ("\n  unused_key BIGINT AUTO_INCREMENT PRIMARY KEY,", "", "BLACKHOLE")
     } else {
         (
             "\n  id BIGINT AUTO_INCREMENT PRIMARY KEY,",
@@ -267,6 +271,23 @@ fn create_outbox_statement(quoted_name: &str, max_event_bytes: &str, is_blackhol
     format!(
         "CREATE TABLE IF NOT EXISTS {quoted_name} ({id}\n{columns}{index}\n) ENGINE = {engine} DEFAULT CHARSET = utf8mb4 \
          COMMENT = '{OWN_OUTBOX}{max_event_bytes} bytes at most'"
+    )
+}
+
+/// Stops the script before it creates the table, because MariaDB replicates CREATE TABLE but not INSTALL SONAME.
+fn require_engine_on_replicas(database: &str) -> String {
+    const STOP: &str = "SIGNAL SQLSTATE '45000' SET MESSAGE_TEXT = 'a replica is connected: install ha_blackhole on each \
+        replica, then set @replicas_have_blackhole to TRUE in this script'";
+    let is_unconfirmed = format!(
+        "NOT @replicas_have_blackhole
+  AND (SELECT VARIABLE_VALUE > 0 FROM information_schema.GLOBAL_STATUS WHERE VARIABLE_NAME = 'SLAVES_CONNECTED')
+  AND NOT EXISTS (SELECT 1 FROM information_schema.TABLES WHERE TABLE_SCHEMA = {} AND TABLE_NAME = '{NEW_OUTBOX}')",
+        quote_literal(database)
+    );
+    format!(
+        "-- A replica without the engine stops at this table. Run INSTALL SONAME 'ha_blackhole' on each, and then write TRUE here.
+SET @replicas_have_blackhole = FALSE;\n{}",
+        conditional_statement(&is_unconfirmed, STOP)
     )
 }
 
