@@ -84,6 +84,12 @@ pub enum MysqlError {
         managed::remedy_for_global_variable(*hosting, "binlog_row_image", "'FULL'")
     )]
     RowImage { found: String, hosting: DatabaseHosting },
+    #[error("the server refuses to send unread transactions from before gtid_mode was ON ({detail})")]
+    #[remedy(
+        "{}, and change it back to ON once tailpost has caught up",
+        managed::remedy_for_global_variable(*hosting, "gtid_mode", "ON_PERMISSIVE")
+    )]
+    AnonymousBacklog { detail: String, hosting: DatabaseHosting },
 
     #[error(
         "the source is in use by connection {connection} of the server, which holds the pipeline's lock: waiting \
@@ -394,6 +400,7 @@ impl DatabaseError for MysqlError {
             | Self::BinlogInEngine { .. }
             | Self::BinlogFormat { .. }
             | Self::RowImage { .. }
+            | Self::AnonymousBacklog { .. }
             | Self::UnfitOutbox(_)
             | Self::LockDenied { .. }
             | Self::DuplicateServerId { .. }

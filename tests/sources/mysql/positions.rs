@@ -394,6 +394,29 @@ fn each_mariadb_gtid_domain_resumes_from_its_own_position() {
 /// gtid_mode is turned on step by step, and the pipeline is killed right after the last step.
 #[test]
 #[ignore = "make test-all"]
+fn turning_gtids_on_over_a_backlog_halts_with_a_remedy_that_loses_nothing() {
+    let (bed, _server) = Binlog::Files.own();
+    let mut relay = bed.relay(ANY_OUTBOX);
+    relay.run_once();
+    insert(&bed, 1);
+    bed.run(
+        "SET GLOBAL enforce_gtid_consistency = ON; SET GLOBAL gtid_mode = OFF_PERMISSIVE; \
+         SET GLOBAL gtid_mode = ON_PERMISSIVE; SET GLOBAL gtid_mode = ON",
+    );
+    insert(&bed, 2);
+    let remedy = "SET GLOBAL gtid_mode = ON_PERMISSIVE";
+    relay.start();
+    relay.wait_halted(&[remedy]);
+    bed.run(remedy);
+    relay.run_once();
+    bed.run("SET GLOBAL gtid_mode = ON");
+    insert(&bed, 3);
+    relay.run_once();
+    assert_eq!(values(&bed, 3), ["1", "2", "3"]);
+}
+
+#[test]
+#[ignore = "make test-all"]
 fn turning_gtids_on_under_a_running_pipeline_delivers_each_event_once() {
     let (bed, _server) = Binlog::Files.own();
     let mut relay = starting(&bed, "latest", "events");

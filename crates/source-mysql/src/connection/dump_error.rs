@@ -43,6 +43,12 @@ pub(crate) fn error_from_packet(packet: &Bytes, options: &BinlogStreamOptions) -
             detail: error.message,
         };
     }
+    if says("Cannot replicate anonymous transaction when @@GLOBAL.GTID_MODE = ON") {
+        return MysqlError::AnonymousBacklog {
+            detail: error.message,
+            hosting: options.hosting,
+        };
+    }
     if says("more GTIDs than the source has")
         || says("which is not in the master's binlog")
         || says("even though both a prior and a subsequent sequence number does exist")
