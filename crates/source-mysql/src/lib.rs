@@ -141,6 +141,7 @@ impl BinlogReader {
         (assembler.past, assembler.renamed_outboxes) = (history, renamed_outboxes);
         // The pipeline reads the binlog again that it reads beside a backfill.
         assembler.reports_moments = comparison.is_active() || is_diverted && !self.identity.is_temporary_reader();
+        assembler.outbox_fields = self.config.outbox_fields.clone();
         assembler.upserts = (!is_diverted && !self.identity.is_temporary_reader()).then(|| UpsertGuard {
             report: self.report.clone(),
             fields: self.config.outbox_fields.clone(),

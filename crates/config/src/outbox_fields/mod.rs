@@ -9,16 +9,17 @@ mod unique_indexes;
 use std::sync::Arc;
 
 pub use comparison::{ColumnProblem, OutboxTable, Severity, UnsuitableColumn};
-use tailpost_core::row::{NameCase, Table};
+use tailpost_core::row::{Column, NameCase, Table};
 use tailpost_time::time_format::TimeFormat;
 pub use unique_indexes::UniqueIndex;
 
 use self::referenced::{InspectedFields, ReferencedField};
 use self::rule_columns::RuleColumns;
+use super::column_names::is_due_time_name;
 use super::lints::WrittenTemplate;
 use super::pipeline::{
-    AuditConfig, CleanupConfig, EventIdField, FieldNames, MarksConfig, Pipeline, ProcessorConfig, SinkConfig,
-    SourceConfig, TableLayout, column_names_match_loosely, find_column,
+    AuditConfig, CleanupConfig, EventIdField, FieldNames, MarksConfig, OutboxColumns, Pipeline, ProcessorConfig,
+    SinkConfig, SourceConfig, TableLayout, column_names_match_loosely, find_column,
 };
 use super::syntax::pattern::OutboxPattern;
 
@@ -252,6 +253,19 @@ impl OutboxFields {
         fields
             .find(|field| field.reads_column(column))
             .map(|field| field.setting.as_str())
+    }
+
+    /// Whether the value of this column of an outbox can change what happens to an event.
+    pub fn depends_on_column(&self, table: &Table, column: &Column) -> bool {
+        let (own, name) = (self.fields_for_table(table), column.name.as_str());
+        // These are read even if the file does not name them.
+        let by_default = [own.time_column, own.event_time_column, OutboxColumns::TOPIC];
+        // A layout may read any column.
+        own.id.is_none()
+            || table.keyed && column.key
+            || by_default.iter().any(|known| column_names_match_loosely(known, name))
+            || is_due_time_name(name)
+            || self.find_setting_that_reads(table, name).is_some()
     }
 
     /// Whether the table's rows come without the payload that their records need.

@@ -227,20 +227,18 @@ impl BinlogAssembler {
         }
     }
 
-    /// Whether to skip an outbox row because the binlog omits one of its columns. The omitted value is unknown, not
+    /// Whether to skip an outbox row because the binlog omits a column that the pipeline reads. The omitted value is unknown, not
     /// NULL, so this is an error without `--accept-gap`.
     fn should_skip_incomplete_row(&self, table: &Table, row: Option<&Row>) -> Result<bool, MysqlError> {
-        let absent = row.and_then(|row| row.values.iter().position(|value| *value == CellValue::Absent));
-        let Some(absent) = absent else {
+        let mut cells = row.into_iter().flat_map(|row| row.values.iter().zip(&table.columns));
+        let Some((_, column)) = cells.find(|(value, column)| {
+            **value == CellValue::Absent && self.outbox_fields.depends_on_column(table, column)
+        }) else {
             return Ok(false);
         };
         let error = MysqlError::RowIncomplete {
             table: format!("{}.{}", table.schema, table.name),
-            column: table
-                .columns
-                .get(absent)
-                .map(|column| column.name.clone())
-                .unwrap_or_default(),
+            column: column.name.clone(),
             place: self.place.clone(),
         };
         if !self.may_skip_unreadable_changes() {

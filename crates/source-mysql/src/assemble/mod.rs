@@ -36,6 +36,7 @@ use tailpost_binlog::events::{
     PayloadReader, RowsEvent,
 };
 use tailpost_binlog::rows::TableMapFlavor;
+use tailpost_config::OutboxFields;
 use tailpost_core::batch::LogBatch;
 use tailpost_core::event::ChangeEvent;
 use tailpost_core::position::{BinlogCoordinates, FileMark, History, MysqlBase, MysqlPosition, Position};
@@ -96,6 +97,7 @@ pub(crate) struct BinlogAssembler {
     notices: TableChangeNotices,
     /// Whether the reader is a pipeline, which compares its outboxes with the binlog.
     pub(crate) reports_moments: bool,
+    pub(crate) outbox_fields: OutboxFields,
     /// `None` unless the reader is a pipeline.
     pub(crate) upserts: Option<UpsertGuard>,
     /// Whether an XA transaction had a statement without its rows. Those rows appear only at its commit.
@@ -201,6 +203,7 @@ impl BinlogAssembler {
             renamed_outboxes: RenamedOutboxes::default(),
             notices: TableChangeNotices::default(),
             reports_moments: false,
+            outbox_fields: OutboxFields::default(),
             upserts: None,
             has_xa_statement: false,
             seen_gtids: GtidSet::new(),

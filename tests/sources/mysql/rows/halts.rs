@@ -66,6 +66,23 @@ fn an_outbox_row_with_a_partial_row_image_halts_and_is_not_published(db: Db) {
 
 over_each!(an_outbox_row_with_a_partial_row_image_halts_and_is_not_published: mysql, #[ignore] mariadb);
 
+fn a_partial_outbox_row_halts_only_if_the_pipeline_reads_the_absent_column(db: Db) {
+    let bed = bed(db);
+    bed.admin()
+        .run(
+            "CREATE TABLE t_outbox (id INT PRIMARY KEY, aggregate_id VARCHAR(20), payload TEXT, sent_at DATETIME, due_at DATETIME);
+             SET SESSION binlog_row_image = 'MINIMAL';
+             INSERT INTO t_outbox (id, aggregate_id, payload, due_at) VALUES (1, 'k', 'whole', NULL);
+             INSERT INTO t_outbox (id, aggregate_id, payload) VALUES (2, 'k', 'perhaps not due')",
+        )
+        .unwrap();
+    let line = bed.relay(OUTBOXES).fails();
+    assert!(line.contains("without its column `due_at`"), "{line}");
+    assert_eq!(sent(&bed), ["whole"]);
+}
+
+over_each!(a_partial_outbox_row_halts_only_if_the_pipeline_reads_the_absent_column: mysql, #[ignore] mariadb);
+
 fn a_partial_row_of_an_ordinary_table_has_only_the_logged_columns(db: Db) {
     let bed = bed(db);
     let mut admin = bed.admin();
