@@ -39,7 +39,7 @@ struct RuleProcessor {
 pub(super) struct SeenTables {
     /// By schema and name.
     pub(super) tables: BTreeMap<(String, String), SeenTable>,
-    /// The column names from the checkpoint. They serve to detect a rename, and never excuse a missing column.
+    /// The column names from the checkpoint. They tell a renamed column from a dropped one.
     pub(super) of_earlier_runs: CompanionColumns,
     /// The cached result of `companion_columns`; `None` after a change of `tables` or `of_earlier_runs`.
     pub(super) for_checkpoint: Option<Arc<CompanionColumns>>,
@@ -61,10 +61,15 @@ impl SeenTables {
         self.tables.get(&(table.schema.to_owned(), table.name.to_owned()))
     }
 
+    /// The columns that the table has had together with `name`; `None` if it never had `name`.
+    fn find_companions(&self, name: &str, table: OutboxTable<'_>) -> Option<&BTreeSet<String>> {
+        let of_this_run = self.find_table(table).and_then(|own| own.companions.get(name));
+        of_this_run.or_else(|| self.of_earlier_runs.get(&table.full_name())?.get(name))
+    }
+
     /// A column that the table never had together with `name`; `None` also if it never had `name`.
     fn find_column_in_place_of<'t>(&self, name: &str, table: OutboxTable<'t>) -> Option<&'t String> {
-        let of_this_run = self.find_table(table).and_then(|own| own.companions.get(name));
-        let companions = of_this_run.or_else(|| self.of_earlier_runs.get(&table.full_name())?.get(name))?;
+        let companions = self.find_companions(name, table)?;
         let mut columns = table.columns.iter();
         columns.find(|column| !table.unlogged.contains(column) && !companions.contains(*column))
     }
@@ -173,7 +178,7 @@ impl RuleColumns {
         let own = seen.find_table(table);
         let other_column = seen.find_column_in_place_of(name, table);
         // A column that was only added or dropped, or that the log lacks, leaves no value under another name.
-        let is_added_or_dropped = other_column.is_none() && own.is_some_and(|own| own.companions.contains_key(name));
+        let is_added_or_dropped = other_column.is_none() && seen.find_companions(name, table).is_some();
         if rules.is_mask && (is_added_or_dropped || own.is_some_and(|own| rules.finds(name, &own.unlogged))) {
             return None;
         }
@@ -224,12 +229,15 @@ impl OutboxFields {
     /// Takes note of all tables that the source selects, before their problems are asked for.
     pub fn note_selected_tables<'t>(&self, tables: impl Iterator<Item = (OutboxTable<'t>, SelectedAs)>) {
         let (mut unlogged, mut renamed) = (BTreeMap::new(), CompanionColumns::new());
+        let masks = || self.rules.processors.iter().filter(|rules| rules.is_mask);
+        let is_masked = |name: &String| masks().any(|mask| mask.columns.contains(name));
         for (table, selection) in tables {
             self.note_columns(table, selection);
-            // Forget a dropped column. Otherwise a column that is added later would look like its new name.
+            // Forget a dropped column. Otherwise a column that is added later would look like its new name. A mask's
+            // column stays, because only the checkpoint shows that the rule has no typo.
             let seen = self.rules.lock();
             if let Some(mut earlier) = seen.of_earlier_runs.get(&table.full_name()).cloned() {
-                earlier.retain(|name, _| seen.find_column_in_place_of(name, table).is_some());
+                earlier.retain(|name, _| is_masked(name) || seen.find_column_in_place_of(name, table).is_some());
                 renamed.insert(table.full_name(), earlier);
             }
             if !table.unlogged.is_empty() {

@@ -188,6 +188,32 @@ fn a_restart_hides_no_rename_and_takes_no_dropped_column_for_one() {
 }
 
 #[test]
+fn a_dropped_masked_column_halts_no_later_start_but_a_row_with_an_unknown_column_does() {
+    for (runs, cells, expected) in [
+        (&["payload zone", "payload"][..], "payload=1", "sent"),
+        (&["payload zone", "payload", "payload", "payload"], "payload=1", "sent"),
+        // The column was renamed and then dropped, and a row of the time between is still in the log.
+        (
+            &["payload zone", "payload"],
+            "payload=1 region=eu",
+            "halts no column `zone`",
+        ),
+        (&["payload", "payload"], "payload=1", "halts no column `zone`"),
+    ] {
+        let mut last: Option<Pipeline> = None;
+        for columns in runs {
+            let next = pipeline(ONE_TABLE, &mask("zone", ""));
+            if let Some(last) = last {
+                let saved = last.source.outbox_fields().companion_columns();
+                next.source.outbox_fields().restore_companion_columns(&saved);
+            }
+            last = Some(with_catalog(next, SelectedAs::Outbox, &[("outbox", *columns)]));
+        }
+        assert_outcome(&last.unwrap(), row(cells), expected);
+    }
+}
+
+#[test]
 fn a_mask_finds_other_spellings_and_refuses_a_value_that_it_misses() {
     for (rules, payload, expected) in [
         (
