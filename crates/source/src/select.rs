@@ -113,7 +113,7 @@ impl ChangeSelector {
     /// The reason to skip a message whose prefix is not selected.
     pub fn skip_reason_for_unselected_prefix(&self, prefix: &str) -> SkipReason {
         match &self.left_out {
-            Some(earlier) if earlier.selects_prefix(prefix) => SkipReason::LeftOut,
+            Some(earlier) if earlier.selected_spelling(prefix).is_some() => SkipReason::LeftOut,
             _ => SkipReason::ForeignPrefix,
         }
     }
@@ -152,15 +152,22 @@ impl ChangeSelector {
         self.on_update != OnUpdate::Skip && !self.outbox_tables.is_empty()
     }
 
-    /// Whether a message with this prefix is an outbox message.
-    pub fn selects_prefix(&self, prefix: &str) -> bool {
-        self.prefixes.iter().any(|pattern| pattern.matches(prefix))
+    /// The prefix in the spelling that selects it, which the processors' patterns expect too; `None` if it is foreign. Its
+    /// case does not count, as in Debezium, up to a pattern's first wildcard.
+    pub fn selected_spelling(&self, prefix: &str) -> Option<String> {
+        let respelt = self.prefixes.iter().filter_map(|pattern| {
+            let head = pattern.as_str().split(['*', '%', '?']).next()?;
+            let spelling = head.chars().chain(prefix.chars().skip(head.chars().count())).collect();
+            pattern.matches_in_any_case(prefix).then_some(spelling)
+        });
+        let mut spellings = std::iter::once(prefix.to_owned()).chain(respelt);
+        spellings.find(|spelling| self.prefixes.iter().any(|pattern| pattern.matches(spelling)))
     }
 
-    /// The pattern that would select a foreign prefix if it ignored the case.
+    /// The pattern that would select a foreign prefix if it ignored the case after its wildcards too.
     pub fn pattern_in_other_case(&self, prefix: &str) -> Option<&PrefixPattern> {
         let pattern = self.prefixes.iter().find(|pattern| pattern.matches_in_any_case(prefix));
-        pattern.filter(|_| !self.selects_prefix(prefix))
+        pattern.filter(|_| self.selected_spelling(prefix).is_none())
     }
 
     /// The pattern that a foreign prefix was probably meant to match.

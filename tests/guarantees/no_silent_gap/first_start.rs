@@ -436,10 +436,25 @@ fn a_purge_of_marked_rows_does_not_halt_an_interrupted_first_start() {
 }
 
 #[test]
-fn a_prefix_in_another_case_halts_but_a_similar_one_does_not() {
+fn a_prefix_in_another_case_is_selected_as_in_debezium_but_a_similar_one_is_not() {
+    for prefixes in ["prefixes: [outbox]", "prefixes: ['out*x']"] {
+        let bed = Bed::new(Db::Postgres);
+        let file = ANY_OUTBOX.edit("<outbox>", prefixes);
+        let mut relay = bed.relay(&file.edit("type: outbox", "type: outbox, tables: [outbox]"));
+        relay.run_once();
+        for (prefix, number) in [("outbox2", "9"), ("outbox", "1"), ("OUTbox", "2"), ("outbox", "3")] {
+            bed.app().emit_to(prefix, &Event::of(number).key("k"));
+        }
+        relay.run_once();
+        super::assert_arrived(&bed, 1..=3);
+    }
+}
+
+#[test]
+fn a_prefix_in_another_case_after_a_wildcard_halts() {
     for is_event in [true, false] {
         let bed = Bed::new(Db::Postgres);
-        let mut relay = bed.relay(ANY_OUTBOX);
+        let mut relay = bed.relay(&ANY_OUTBOX.edit("<outbox>", "prefixes: ['*outbox']"));
         relay.run_once();
         for (prefix, number) in [("outbox2", "9"), ("outbox", "1"), ("Outbox", "2"), ("outbox", "3")] {
             bed.app().emit_to(prefix, &Event::of(number).key("k"));
@@ -449,7 +464,7 @@ fn a_prefix_in_another_case_halts_but_a_similar_one_does_not() {
             relay.wait_halted(&["add `Outbox` to `outbox.prefixes`", "--accept-gap"]);
         }
         if is_event {
-            relay.rewrite(&bed.fill(&ANY_OUTBOX.edit("<outbox>", "prefixes: [outbox, Outbox]")));
+            relay.rewrite(&bed.fill(&ANY_OUTBOX.edit("<outbox>", "prefixes: ['*outbox', Outbox]")));
         } else {
             run_once_with(&mut relay, "--accept-gap");
         }

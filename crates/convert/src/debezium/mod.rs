@@ -501,7 +501,6 @@ fn split_outboxes_and_tables(
     }
     let named: Vec<String> = outboxes.iter().chain(&ordinary).cloned().collect();
     capture_lists::report_case_matching_difference(conversion, option, &named);
-    capture_lists::report_case_matching_difference(conversion, &captured.prefixes_option, &prefixes);
     SourceSelection {
         outboxes,
         ordinary,

@@ -119,18 +119,17 @@ impl<'f> TestLog<'f> {
             TestChange::Message { .. } if self.database != DatabaseKind::Postgres => {
                 Err("only PostgreSQL has messages: write `insert`".to_owned())
             }
-            TestChange::Message { prefix, content } => Ok(LoggedChange {
-                change: Change::Message(LogMessage {
-                    prefix: prefix.as_str().into(),
-                    content: content.clone().into(),
-                }),
-                origin: ChangeOrigin::Prefix(prefix.clone()),
-                selection: if self.selector.selects_prefix(prefix) {
-                    Ok(SelectedAs::Outbox)
-                } else {
-                    Err(SkipReason::ForeignPrefix)
-                },
-            }),
+            TestChange::Message { prefix, content } => {
+                let selected = self.selector.selected_spelling(prefix);
+                Ok(LoggedChange {
+                    change: Change::Message(LogMessage {
+                        prefix: selected.as_deref().unwrap_or(prefix).into(),
+                        content: content.clone().into(),
+                    }),
+                    origin: ChangeOrigin::Prefix(prefix.clone()),
+                    selection: selected.map(|_| SelectedAs::Outbox).ok_or(SkipReason::ForeignPrefix),
+                })
+            }
             TestChange::Row(row) => {
                 let (mut change, schema, name) = self.build_row_change(row)?;
                 let selection = match self.selector.table_role(&schema, &name) {

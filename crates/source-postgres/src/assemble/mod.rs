@@ -691,7 +691,7 @@ impl PgoutputAssembler {
         if let Some(known) = self.prefixes.get(prefix) {
             return known.clone();
         }
-        let choice = self.selector.selects_prefix(prefix).then(|| Arc::from(prefix));
+        let choice = self.selector.selected_spelling(prefix).map(Arc::from);
         if choice.is_none() {
             self.mistakes.warn_of_similar_prefix(prefix, &self.selector);
         }
