@@ -3,13 +3,14 @@
 use std::fs;
 use std::sync::{Arc, Mutex};
 
+use crate::support::cli::ANSWER_TIME;
 use crate::support::faults::denial::{ONE_ATTEMPT, outlast_denial};
 use crate::support::kafka::Record;
 use crate::support::kafka::acl::{self, AUTHORIZER};
 use crate::support::queues::record;
 use crate::support::server::OwnServer;
 use crate::support::target::{Answer, Target};
-use crate::support::{ANY_OUTBOX, Bed, DEAD_LETTERS, DEADLINE, Db, EditText, Event, eventually, over_each};
+use crate::support::{ANY_OUTBOX, Bed, DEAD_LETTERS, DEADLINE, Db, EditText, Event, eventually, over_each, variable};
 
 fn kafka_with(keys: &str, dead_letters: &str) {
     let broker = OwnServer::kafka(AUTHORIZER);
@@ -70,6 +71,54 @@ fn delivery_resumes_after_an_http_target_temporarily_answers_403() {
     outlast_denial(&bed, &mut relay, "403", allow)
         .account(&taken.lock().unwrap())
         .assert_exact();
+}
+
+#[test]
+fn a_refused_kafka_login_halts_a_start_only_once_it_has_lasted() {
+    for keys in ["exactly_once: false", "exactly_once: true"] {
+        let (bed, password) = (Bed::new(Db::Postgres), tempfile::NamedTempFile::new().unwrap());
+        let sink = format!(
+            "'{}', {keys}, client_conf: {{security.protocol: SASL_PLAINTEXT, sasl.mechanism: PLAIN, sasl.username: kafka, \
+             sasl.password: '${{file:{}}}'}}",
+            variable("TAILPOST_TEST_KAFKA_SASL"),
+            password.path().display()
+        );
+        fs::write(&password, "outdated").unwrap();
+        let mut relay = bed
+            .relay(&ANY_OUTBOX.edit("'<brokers>'", &sink))
+            .env(ANSWER_TIME, "1000");
+        relay.expect_error("librdkafka");
+        relay.start();
+        relay.wait_log("is reconnecting");
+        relay.wait_halted(&["uthentication"]);
+
+        let mut relay = relay.env(ANSWER_TIME, "60000");
+        relay.start();
+        relay.wait_log("is reconnecting");
+        fs::write(&password, "kafka-pw").unwrap();
+        relay.wait_ready();
+        bed.app().emit(&Event::of("1"));
+        relay.wait_published(1);
+    }
+}
+
+#[test]
+fn an_http_targets_refusal_halts_run_once_only_once_it_has_lasted() {
+    let (bed, target) = (Bed::new(Db::Postgres), Target::new(|_, _| Answer::Status(401)));
+    let mut relay = bed
+        .relay(&(target.pipeline(ONE_ATTEMPT) + DEAD_LETTERS))
+        .env(ANSWER_TIME, "500");
+    relay.run_once();
+    bed.app().emit(&Event::of("1"));
+    relay.start_with(&["--once"]);
+    relay.wait_log("will be retried");
+    relay.wait_halted(&["answers 401"]);
+
+    let answers = Arc::new(Mutex::new(vec![200, 403, 401]));
+    let left = Arc::clone(&answers);
+    target.behave(move |_, _| Answer::Status(left.lock().unwrap().pop().unwrap_or(200)));
+    relay.env(ANSWER_TIME, "60000").run_once();
+    assert!(answers.lock().unwrap().is_empty());
 }
 
 #[test]

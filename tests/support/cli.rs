@@ -9,6 +9,10 @@ pub fn program() -> OsString {
     std::env::var_os("TAILPOST_TEST_BINARY").unwrap_or_else(|| env!("CARGO_BIN_EXE_tailpost").into())
 }
 
+/// The variable with the milliseconds for which a target's answer must last before it counts. Only a build for tests reads
+/// it. It is 0 unless a test sets it, so that the tests of halts and dead letters need no minute each.
+pub const ANSWER_TIME: &str = "TAILPOST_TEST_ANSWER_MS";
+
 /// The exit code and output of a command.
 #[derive(Debug)]
 pub struct Ended {
@@ -41,6 +45,7 @@ fn run<S: AsRef<OsStr>>(
     arguments: impl IntoIterator<Item = S>,
 ) -> Ended {
     let output = assert_cmd::Command::new(program())
+        .env(ANSWER_TIME, "0")
         .envs(environment.iter().cloned())
         .args(arguments)
         .write_stdin(stdin)

@@ -144,6 +144,12 @@ impl PipelineHandles {
         std::iter::once(&self.access).chain(self.sinks.iter().map(|sink| &sink.access))
     }
 
+    /// Notes that this start is not the pipeline's first.
+    pub fn note_earlier_run(&self) {
+        self.access_histories()
+            .for_each(|access| access.answers.note_earlier_run());
+    }
+
     /// Whether the pipeline waits for any login or privilege.
     pub fn is_any_access_denied(&self) -> bool {
         self.access_histories().any(|access| !access.denials().is_empty())

@@ -130,6 +130,9 @@ async fn relay(real: &Pipeline, handles: &Arc<PipelineHandles>, stop: Cancellati
     let pipeline = pipeline_for_dev(real);
     // A target that is still being set up may refuse the login.
     handles.access_histories().for_each(AccessHistory::allow_waiting);
+    handles
+        .access_histories()
+        .for_each(|access| access.answers.begin_waiting());
     for sink in &handles.sinks {
         sink.access.record_success(RequiredAccess::SinkWrite);
     }

@@ -75,11 +75,11 @@ impl StatusCodeRules {
         }
         if self.halt_on.contains(status) {
             let or_remove = format!("or remove {status} from `halt_on` if it concerns only one event");
+            let denial = diagnosis!("{answer}: the target denies access")
+                .with_remedy(format!("correct `auth`, `tls` or `headers` of the sink, {or_remove}"));
             return match status {
-                401 | 403 | 407 => DeliveryVerdict::forbidden(
-                    diagnosis!("{answer}: the target denies access")
-                        .with_remedy(format!("correct `auth`, `tls` or `headers` of the sink, {or_remove}")),
-                ),
+                401 | 407 => DeliveryVerdict::unauthenticated(denial),
+                403 => DeliveryVerdict::forbidden(denial),
                 _ => DeliveryVerdict::Fatal {
                     why: diagnosis!("{answer}, which is in `halt_on`")
                         .with_remedy(format!("check the target, {or_remove}")),

@@ -21,7 +21,7 @@ use tailpost_config as config;
 use tailpost_core::acks::{Acks, Seq};
 use tailpost_core::delivery::{DeliveryError, DeliveryErrorKind};
 use tailpost_core::report::{Diagnosis, diagnosis, log_failure};
-use tailpost_facts::{Counter, Obstacle, RequiredAccess, SinkHandles};
+use tailpost_facts::{Counter, Obstacle, PassingAnswer, PassingAnswers, RequiredAccess, SinkHandles};
 use tailpost_sink::KafkaSinkError;
 use tokio::sync::Notify;
 
@@ -288,10 +288,21 @@ impl SinkProducerContext {
 
     /// Converts librdkafka's error for a record that was not delivered.
     pub(crate) fn delivery_error(&self, error: &KafkaError, topic: &str) -> DeliveryError {
+        let failure = delivery_error(error, topic, self.bootstrap.provider());
         match error.rdkafka_error_code() {
             Some(RDKafkaErrorCode::UnknownPartition) if self.names_partitions => unknown_partition_error(topic),
-            _ => delivery_error(error, topic, self.bootstrap.provider()),
+            // InvalidMessage is Kafka's CORRUPT_MESSAGE, which a batch also gets if it was damaged on its way.
+            Some(RDKafkaErrorCode::InvalidMessage | RDKafkaErrorCode::InvalidTopic)
+                if !self.answers().has_lasted(PassingAnswer::RefusedWrite) =>
+            {
+                unavailable_error(failure.text)
+            }
+            _ => failure,
         }
+    }
+
+    pub(crate) fn answers(&self) -> &PassingAnswers {
+        &self.handles.access.answers
     }
 
     /// Remembers a topic that records or checkpoints are sent to, for the diagnosis of stalls. Returns whether it is new.
@@ -480,7 +491,7 @@ impl ClientContext for SinkProducerContext {
             Some(ConnectionProblem::Refused(text)) => {
                 self.handles
                     .access
-                    .record_denial_if_allowed_to_wait(RequiredAccess::SinkLogin, &text);
+                    .set_denial(RequiredAccess::SinkLogin, Some(text.clone()));
                 self.report_sink_broken(DeliveryError::refused(text));
             }
             // With TLS 1.3, a refused client certificate looks like a broken connection.
@@ -497,7 +508,7 @@ impl ClientContext for SinkProducerContext {
                     .with_remedy("renew the files that client_conf names");
                 self.handles
                     .access
-                    .record_denial_if_allowed_to_wait(RequiredAccess::SinkLogin, &text);
+                    .set_denial(RequiredAccess::SinkLogin, Some(text.clone()));
                 self.report_sink_broken(DeliveryError::refused(text));
             }
             None => tracing::debug!(error = %error, reason, "librdkafka reported an error"),

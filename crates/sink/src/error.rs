@@ -25,7 +25,7 @@ pub enum SinkError {
     #[error("delivery failed")]
     #[retry(_0.is_transient())]
     Delivery(#[from] DeliveryError),
-    /// The target refuses a login or a right that has worked, so the pipeline waits for it.
+    /// The target refuses a login or a right, and the pipeline waits for it.
     #[error("{}", reason.cause())]
     #[retry]
     Denied { reason: Diagnosis },

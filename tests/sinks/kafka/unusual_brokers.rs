@@ -3,10 +3,11 @@
 
 use rand::distr::{Alphanumeric, SampleString};
 
+use crate::support::cli::ANSWER_TIME;
 use crate::support::kafka::broker_proxy::{BrokerProxy, PRODUCE};
 use crate::support::load::{Load, Plan};
 use crate::support::server::OwnServer;
-use crate::support::{ANY_OUTBOX, Bed, DEADLINE, Db, EditText, Event, eventually};
+use crate::support::{ANY_OUTBOX, Bed, DEAD_LETTERS, DEADLINE, Db, EditText, Event, eventually};
 
 const KAFKA_4_4: i16 = 33;
 const HALF_COMMITS: [&str; 2] = ["KAFKA-20734", "allow_half_commits: true"];
@@ -39,6 +40,7 @@ fn no_event_is_lost_or_stuck_and_each_wait_has_its_cause() {
     let (broker, proxy) = broker_behind_proxy();
     exactly_once_halts_between_two_transactions_after_an_upgrade(&bed_on(&broker, 3), &proxy);
     a_retried_refusal_is_named(&bed_on(&broker, 1), &proxy);
+    answers_that_pass_cause_no_halt_and_no_dead_letter(&bed_on(&broker, 1), &proxy);
     a_broker_without_zstd_gets_plain_batches(&bed_on(&broker, 1), &proxy);
     a_gateway_that_limits_requests_gets_smaller_ones(&bed_on(&broker, 12), &proxy);
 }
@@ -93,6 +95,55 @@ fn a_retried_refusal_is_named(bed: &Bed, proxy: &BrokerProxy) {
     relay.wait_published(1);
     relay.wait_ready();
     assert_eq!(bed.values(1), ["1"]);
+}
+
+const CORRUPT_MESSAGE: i16 = 2;
+const UNKNOWN_TOPIC: i16 = 3;
+const INVALID_TOPIC: i16 = 17;
+
+fn answers_that_pass_cause_no_halt_and_no_dead_letter(bed: &Bed, proxy: &BrokerProxy) {
+    let file = through(proxy, bed, "exactly_once: false") + DEAD_LETTERS;
+    let mut relay = bed.relay(&file).env(ANSWER_TIME, "60000");
+    relay.expect_error("librdkafka");
+    relay.start_ready();
+    proxy.answer_lookups_with(&bed.events(), Some(INVALID_TOPIC));
+    bed.app().emit(&Event::of("1"));
+    relay.wait_not_ready("as a topic's name");
+    proxy.answer_lookups_with(&bed.events(), Some(UNKNOWN_TOPIC));
+    relay.wait_not_ready("does not exist");
+    proxy.answer_lookups_with(&bed.events(), None);
+    relay.wait_published(1);
+
+    proxy.answer_writes_with(Some(CORRUPT_MESSAGE));
+    bed.app().emit(&Event::of("2"));
+    eventually(DEADLINE, "three refused writes", || {
+        relay.status()["pipelines"][0]["restarts"].as_u64() >= Some(3)
+    });
+    proxy.answer_writes_with(None);
+    relay.wait_published(2);
+    assert_eq!(relay.metric("tailpost_events_dead_lettered_total", &[]), 0.0);
+}
+
+#[test]
+#[ignore = "make test-all"]
+fn answers_that_last_make_dead_letters() {
+    let (broker, proxy) = broker_behind_proxy();
+    let bed = bed_on(&broker, 1);
+    let file = through(&proxy, &bed, "exactly_once: false") + DEAD_LETTERS;
+    let mut relay = bed.relay(&file).env(ANSWER_TIME, "2000");
+    relay.expect_error("librdkafka");
+    relay.start_ready();
+    proxy.answer_lookups_with(&bed.events(), Some(INVALID_TOPIC));
+    bed.app().emit(&Event::of("1"));
+    relay.wait_not_ready("as a topic's name");
+    relay.wait_settled(1);
+    proxy.answer_lookups_with(&bed.events(), None);
+    proxy.answer_writes_with(Some(CORRUPT_MESSAGE));
+    bed.app().emit(&Event::of("2"));
+    eventually(2 * DEADLINE, "two dead letters", || {
+        relay.metric("tailpost_events_dead_lettered_total", &[]) == 2.0
+    });
+    assert_eq!(relay.published(), 0);
 }
 
 fn a_broker_without_zstd_gets_plain_batches(bed: &Bed, proxy: &BrokerProxy) {

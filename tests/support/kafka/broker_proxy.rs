@@ -6,6 +6,7 @@
 //! - No partition has a leader, as during an election.
 //! - A partition ends early, as on a new leader until its followers have fetched.
 //! - The broker is of another release, or refuses each write for a cause that its metadata does not show.
+//! - A topic is unknown or invalid, as while it is created.
 //! - A batch is refused and the next one is accepted, as by a leader that opens the partition between the two.
 //!
 //! The proxy can also refuse connections or close them on large requests, withhold or delay requests, and record requests.
@@ -63,6 +64,7 @@ struct Shared {
     metadata_version: Mutex<Option<i16>>,
     newest_produce_version: Mutex<Option<i16>>,
     write_error: Mutex<Option<i16>>,
+    topic_error: Mutex<Option<(String, i16)>>,
     /// Number of batches that are still to be withheld.
     withheld_batches: AtomicUsize,
     /// If set, only the requests for this topic's settings get an answer.
@@ -153,6 +155,11 @@ impl BrokerProxy {
     /// Sets the newest version of writes that the broker offers to new connections; `None` for its own.
     pub fn offer_writes_up_to(&self, version: Option<i16>) {
         *lock(&self.shared.newest_produce_version) = version;
+    }
+
+    /// Sets the error of this topic in the metadata; `None` for the broker's own answer.
+    pub fn answer_lookups_with(&self, topic: &str, error: Option<i16>) {
+        *lock(&self.shared.topic_error) = error.map(|error| (topic.to_owned(), error));
     }
 
     /// Sets the error in the answer to each write, which must be for one partition; `None` for the broker's own answer.
@@ -257,6 +264,16 @@ impl Shared {
             METADATA if version >= FLEXIBLE_METADATA => {
                 let without_brokers = self.names_none.load(Ordering::SeqCst) && answer.without_brokers();
                 let leaderless = self.leads_none.load(Ordering::SeqCst) && answer.leaderless(version);
+                if let Some((topic, error)) = &*lock(&self.topic_error)
+                    && let Some(name_at) = answer
+                        .bytes
+                        .windows(topic.len())
+                        .position(|bytes| bytes == topic.as_bytes())
+                {
+                    // The error comes before the name and its length.
+                    answer.at = name_at - 3;
+                    answer.put(&error.to_be_bytes());
+                }
                 without_brokers || leaderless
             }
             FETCH if version >= FLEXIBLE_FETCH && self.ends_early.load(Ordering::SeqCst) => {

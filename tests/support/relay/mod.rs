@@ -20,7 +20,7 @@ use tailpost_core::position::{Checkpoint, MysqlPosition, Position, PostgresPosit
 use tailpost_stores::dead_letters::{DeadLetterStore, LetterQuery, ListedDeadLetter, SelectedLetters};
 use tempfile::TempDir;
 
-use super::cli::{Ended, program, tailpost, tailpost_in};
+use super::cli::{ANSWER_TIME, Ended, program, tailpost, tailpost_in};
 use super::http::Answer;
 use super::{DEADLINE, eventually, found, http, reaches};
 
@@ -227,6 +227,7 @@ impl Relay {
             .env_remove("TAILPOST_LOG")
             .env_remove(FAILPOINT)
             .env_remove("INVOCATION_ID")
+            .env(ANSWER_TIME, "0")
             .envs(self.environment.iter().map(|(name, value)| (name, value)))
             .stdin(Stdio::null())
             .stdout(Stdio::null())

@@ -33,6 +33,7 @@ impl<P: PartsFactory> Supervisor<P> {
             return;
         };
         tracing::info!(position = %from, "checkpoint read");
+        self.handles.note_earlier_run();
         if store.take_gap_accepted_flag() {
             tracing::warn!(position = %from, "the position was set by hand; events before it may be missing or delivered twice");
             self.handles.leading().counts.update(|totals| totals.accepted_gaps += 1);

@@ -48,6 +48,7 @@ use tailpost_source::{GivenFlag, ReadAhead, RecoveryOverride};
 use tailpost_stores::audit::AuditHandle;
 use tailpost_stores::checkpoints::CheckpointStore;
 use tailpost_stores::dead_letters::notifier::WebhookNotifier;
+use tailpost_stores::state_files::StateFileKind;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use tracing::Instrument;
@@ -90,6 +91,16 @@ pub async fn run(
     let span = tracing::info_span!("pipeline", name = pipeline.name, tenant = pipeline.tenant);
     if !options.once {
         handles.access_histories().for_each(AccessHistory::allow_waiting);
+    }
+    handles
+        .access_histories()
+        .for_each(|access| access.answers.begin_waiting());
+    // A shared checkpoint cannot be read while its store refuses the login.
+    if StateFileKind::CheckpointCopy
+        .path(&options.state_dir, &pipeline.name)
+        .exists()
+    {
+        handles.note_earlier_run();
     }
     let audit = span.in_scope(|| AuditHandle::start(&pipeline, &options.state_dir, &handles));
     let mut metric_tasks =

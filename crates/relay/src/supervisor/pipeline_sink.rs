@@ -7,7 +7,7 @@ use tailpost_core::report::Failure;
 use tailpost_factories::sinks::acks_in_any_order;
 use tailpost_facts::{PipelineHandles, RequiredAccess, SinkHandles};
 use tailpost_processors::DeadLetterBuilder;
-use tailpost_sink::SinkError;
+use tailpost_sink::{KafkaSinkError, SinkError};
 use tailpost_stores::audit::AuditHandle;
 use tailpost_stores::checkpoints::CheckpointStore;
 
@@ -48,12 +48,23 @@ impl PipelineSink {
         sinks.collect()
     }
 
-    /// Makes a refusal of this access a passing failure, if the pipeline waits for it.
+    /// Makes a refusal of this access a passing failure, if the pipeline waits for it. A sink only shows its refused login,
+    /// and this function times it. Otherwise one refusal would be heard twice, before and after the session's slow end.
     pub(super) fn make_denial_retryable_if_allowed(&self, error: SinkError, access: RequiredAccess) -> SinkError {
         let reason = error.diagnosis();
-        if error.is_access_denied() && self.handles.access.record_denial_if_allowed_to_wait(access, &reason) {
+        let history = &self.handles.access;
+        // A client that cannot be built has asked no server, so this is no answer that can pass.
+        let is_local = matches!(
+            error,
+            SinkError::Http(_) | SinkError::Kafka(KafkaSinkError::Client { .. })
+        );
+        let may_pass = error.is_access_denied() && (!is_local || history.would_wait_for(access));
+        if may_pass && history.record_denial_if_allowed_to_wait(access, &reason) {
             SinkError::Denied { reason }
         } else {
+            if may_pass {
+                history.set_denial(RequiredAccess::SinkLogin, None);
+            }
             error
         }
     }

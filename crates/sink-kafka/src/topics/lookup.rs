@@ -31,7 +31,7 @@ use crate::client::configured_client_property;
 use crate::producer::SharedProducer;
 use crate::request_limit::find_request_size_limit;
 
-/// How long a topic may take to appear if tailpost or the broker creates it.
+/// How long one look-up waits for a topic that tailpost or the broker creates.
 const CREATION_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long the brokers may take to learn of a topic that the application created just before its event.
 const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(1);

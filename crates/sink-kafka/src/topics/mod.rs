@@ -24,6 +24,7 @@ use tailpost_config as config;
 use tailpost_core::delivery::DeliveryError;
 use tailpost_core::record::Record;
 use tailpost_core::report::diagnosis;
+use tailpost_facts::{PassingAnswer, PassingAnswers};
 use timestamps::now_ms;
 use tokio::task::JoinHandle;
 
@@ -201,7 +202,8 @@ impl TopicCatalog {
         let Some(needed) = self.needed.take() else {
             return Ok(());
         };
-        match ended.map_err(|panic| unavailable_error(panic.to_string().into()))? {
+        let results = ended.map_err(|panic| unavailable_error(panic.to_string().into()))?;
+        match results.and_then(|results| require_lasting_answer(&needed.name, results, producer.context().answers())) {
             Ok(results) => {
                 producer.context().set_wait_reason(None);
                 if let Some(broker) = results.broker {
@@ -310,6 +312,30 @@ impl TopicCatalog {
         }
         Ok(())
     }
+}
+
+/// Turns the rejection of the needed topic into a reason to wait, until that answer has lasted.
+fn require_lasting_answer(
+    needed: &Arc<str>,
+    results: LookupResults,
+    answers: &PassingAnswers,
+) -> Result<LookupResults, KafkaLookupError> {
+    let no_topic = |name| PassingAnswer::NoTopic(Arc::clone(name));
+    for (name, answer) in &results.others {
+        match answer {
+            Ok(_) => answers.forget(&no_topic(name)),
+            // The broker begins to create a topic only at a look-up of its own.
+            Err(_) if results.broker.is_none_or(|broker| broker.may_create_topics) => {}
+            // The missing topics of a backlog are waited for together.
+            Err(_) => _ = answers.has_lasted(no_topic(name)),
+        }
+    }
+    match &results.needed {
+        Ok(_) => answers.forget(&no_topic(needed)),
+        Err(_) if answers.has_lasted(no_topic(needed)) => {}
+        Err(rejection) => return Err(unavailable_error(rejection.text.clone()).into()),
+    }
+    Ok(results)
 }
 
 /// A look-up that was made while this record waited always counts, however long its other checks take.

@@ -161,9 +161,8 @@ impl AwsError {
             AwsErrorCause::TooLarge => DeliveryVerdict::refused(RecordFault::TooLarge, why),
             AwsErrorCause::BadMessage => DeliveryVerdict::refused(RecordFault::Refused, why),
             AwsErrorCause::Missing => DeliveryVerdict::retry_later(AttemptFailure::Missing, why),
-            AwsErrorCause::NoPermission | AwsErrorCause::NoKeyPermission | AwsErrorCause::BadCredentials => {
-                DeliveryVerdict::forbidden(why)
-            }
+            AwsErrorCause::NoPermission | AwsErrorCause::NoKeyPermission => DeliveryVerdict::forbidden(why),
+            AwsErrorCause::BadCredentials => DeliveryVerdict::unauthenticated(why),
             AwsErrorCause::Throttled => DeliveryVerdict::retry_later(AttemptFailure::Overloaded, why),
             AwsErrorCause::Expired | AwsErrorCause::UnusableKey | AwsErrorCause::Unknown => {
                 DeliveryVerdict::retry_later(AttemptFailure::Busy, why)

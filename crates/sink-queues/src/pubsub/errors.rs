@@ -113,9 +113,8 @@ impl PubsubError {
             PubsubErrorCause::TooLarge => DeliveryVerdict::refused(RecordFault::TooLarge, why),
             PubsubErrorCause::BadMessage => DeliveryVerdict::refused(RecordFault::Refused, why),
             PubsubErrorCause::MissingTopic => later(AttemptFailure::Missing, why),
-            PubsubErrorCause::MissingProject | PubsubErrorCause::NoPermission | PubsubErrorCause::BadCredentials => {
-                DeliveryVerdict::forbidden(why)
-            }
+            PubsubErrorCause::MissingProject | PubsubErrorCause::NoPermission => DeliveryVerdict::forbidden(why),
+            PubsubErrorCause::BadCredentials => DeliveryVerdict::unauthenticated(why),
             PubsubErrorCause::Throttled => later(AttemptFailure::Overloaded, why),
             PubsubErrorCause::UnusableTopic | PubsubErrorCause::Unknown => later(AttemptFailure::Busy, why),
         };

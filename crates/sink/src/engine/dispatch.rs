@@ -15,7 +15,7 @@ use tailpost_core::record::Record;
 use tailpost_core::report::error_text::one_line_excerpt;
 use tailpost_core::report::plural::count_of;
 use tailpost_core::report::{Diagnosis, diagnosis, log_failure};
-use tailpost_facts::{Counter, Fact, RequiredAccess, SinkHandles};
+use tailpost_facts::{Counter, Fact, PassingAnswer, RequiredAccess, SinkHandles};
 use tailpost_time::timer::sleep_until_or_forever;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
@@ -23,7 +23,6 @@ use tokio::time::{Instant, timeout};
 
 use super::busy_key::BusyKeyDetector;
 use super::dropped_duplicates::DroppedDuplicates;
-use super::missing_topics::MissingTopics;
 use super::ordering_queues::{DeliveryJob, OrderingQueues, QueuedRecord, RecordsPerKey};
 use super::outage::OutageEvidence;
 use super::pause::TargetPause;
@@ -36,6 +35,8 @@ use super::{ConcurrencyLimit, EngineSettings, TargetClient, retry_limits};
 const BATCH_ATTEMPTS: u32 = 5;
 /// Events that wait for a reader send nothing to the target, so their retries need no long delay.
 const MAX_UNREAD_DELAY: Duration = Duration::from_secs(2);
+/// The delay of an event that has used its attempts, while its topic has not been missing for long enough.
+const MAX_MISSING_DELAY: Duration = Duration::from_secs(5);
 
 /// A message to the dispatcher task.
 #[derive(Debug)]
@@ -80,7 +81,6 @@ pub(super) struct Dispatcher<C> {
     pause: TargetPause,
     dropped: DroppedDuplicates,
     busy_key: BusyKeyDetector,
-    missing: MissingTopics,
     outage: OutageEvidence,
     on_rejected: ErrorPolicy,
 }
@@ -108,7 +108,6 @@ impl<C: TargetClient> Dispatcher<C> {
             pause: TargetPause::default(),
             dropped: DroppedDuplicates::default(),
             busy_key: BusyKeyDetector::default(),
-            missing: MissingTopics::default(),
             outage: OutageEvidence::default(),
             on_rejected: settings.on_rejected,
         }
@@ -121,6 +120,8 @@ impl<C: TargetClient> Dispatcher<C> {
                 if error.kind == DeliveryErrorKind::Refused
                     && !self.handles.access.would_wait_for(RequiredAccess::SinkLogin) =>
             {
+                let access = &self.handles.access;
+                access.set_denial(RequiredAccess::SinkLogin, Some(error.text.clone()));
                 return self.acks.report_sink_broken(error);
             }
             Ok(Err(error)) => log_failure!(
@@ -405,7 +406,7 @@ impl<C: TargetClient> Dispatcher<C> {
                 .count(Counter::FailedDeliveries, job.items.len() as u64);
         }
         let verdict = match verdict {
-            DeliveryVerdict::Forbidden { why, access } if self.handles.access.would_wait_for(access) => {
+            DeliveryVerdict::Forbidden { why, access } if self.handles.access.waits_after_refusal(access) => {
                 DeliveryVerdict::retry_later(AttemptFailure::Denied, why)
             }
             DeliveryVerdict::Later {
@@ -446,7 +447,7 @@ impl<C: TargetClient> Dispatcher<C> {
                         .report_job_dropped_as_duplicate(&job, &self.handles, &self.acks);
                 }
                 self.pause.reset_backoff();
-                self.missing.forget_topics_of(&job);
+                missing_topic_answers(&job).for_each(|answer| self.handles.access.answers.forget(&answer));
                 self.outage.note_accepted(&job);
                 self.handles.access.record_success(RequiredAccess::SinkWrite);
                 for item in &job.items {
@@ -495,16 +496,19 @@ impl<C: TargetClient> Dispatcher<C> {
         job.failures.count(how, is_batch);
         // Limit a batch's attempts even if retries are unlimited, so that one bad event cannot block the others for
         // ever.
-        let is_enough = max
+        let has_used_attempts = max
             .or(is_batch.then_some(BATCH_ATTEMPTS))
             .is_some_and(|max| job.failures.toward_max_attempts() >= max);
-        // Retry settings from the file or the event keep their meaning.
-        let is_known_missing =
-            how == AttemptFailure::Missing && self.missing.has_all_topics_of(&job) && retry == RetryConfig::default();
-        if (is_enough || is_known_missing) && (is_batch || !may_be_outage) {
-            if how == AttemptFailure::Missing && !is_batch {
-                self.missing.remember_topics_of(&job);
+        let answers = &self.handles.access.answers;
+        let is_enough = match how {
+            // By default a lasting answer needs no further attempts, or each event would hold its key for all of them.
+            AttemptFailure::Missing => {
+                missing_topic_answers(&job).all(|answer| answers.has_lasted(answer))
+                    && (has_used_attempts || retry == RetryConfig::default())
             }
+            _ => has_used_attempts,
+        };
+        if is_enough && (is_batch || !may_be_outage) {
             self.clear_retry_status(&mut job);
             let why = diagnosis!("{why}; it was tried {}", count_of(attempts, "times"));
             return if is_batch {
@@ -518,6 +522,7 @@ impl<C: TargetClient> Dispatcher<C> {
             .for_each(|item| self.acks.report_failed_attempt(item.seq, attempts, &why));
         let wait = match retry_delay(&retry.delays, attempts) {
             delay if how == AttemptFailure::Unread => delay.min(MAX_UNREAD_DELAY),
+            delay if has_used_attempts && !is_enough => delay.min(MAX_MISSING_DELAY),
             delay => delay.max(after.unwrap_or_default()),
         };
         self.handles.reporter.report(Fact::RetryDelay(wait));
@@ -666,4 +671,10 @@ mod tests {
         let step = timeout(Duration::from_secs(60), dispatcher.run_dispatch_iteration(&mut given)).await;
         assert!(step.is_err(), "it came by for nothing");
     }
+}
+
+/// For each record, the answer that its topic is missing.
+fn missing_topic_answers(job: &DeliveryJob) -> impl Iterator<Item = PassingAnswer> {
+    job.records()
+        .map(|record| PassingAnswer::NoTopic(Arc::clone(&record.topic)))
 }

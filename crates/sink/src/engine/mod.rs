@@ -10,7 +10,6 @@ mod concurrency;
 mod dispatch;
 mod dropped_duplicates;
 mod failure_counts;
-mod missing_topics;
 mod ordering_queues;
 mod outage;
 mod pause;

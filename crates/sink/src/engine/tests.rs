@@ -62,8 +62,16 @@ pub(super) fn acks_and_handles() -> (Acks, Arc<SinkHandles>) {
     (acks, SinkHandles::for_test())
 }
 
-/// In place of a name, this lets a minute pass.
+/// In place of a name, this lets two minutes pass.
 const PAUSE: &str = "pause";
+/// In place of a name, this makes later answers count only once they have lasted, as in `tailpost run`.
+const WAIT: &str = "wait";
+
+fn with_max_attempts(max: u32) -> EngineSettings {
+    let mut settings = settings();
+    settings.retry.max_attempts = Some(max);
+    settings
+}
 
 /// Gives the engine one record for each name, lets an hour pass, and returns the accepted names and the refusals. A
 /// name's first letter is its ordering key, and the part after a `>` is its topic.
@@ -78,10 +86,14 @@ async fn outcome_with_settings(
 ) -> (Vec<String>, Vec<(u64, DeliveryErrorKind, u32)>) {
     let (acks, handles) = acks_and_handles();
     let accepted = Arc::clone(&client.accepted);
-    let mut sink = EngineSink::start(client, settings, acks.clone(), handles);
+    let mut sink = EngineSink::start(client, settings, acks.clone(), Arc::clone(&handles));
     for (seq, name) in (0..).zip(names) {
+        if *name == WAIT {
+            handles.access.answers.begin_waiting();
+            continue;
+        }
         if *name == PAUSE {
-            tokio::time::sleep(Duration::from_secs(60)).await;
+            tokio::time::sleep(Duration::from_secs(120)).await;
             continue;
         }
         let metadata = EventMetadata {
@@ -134,10 +146,11 @@ async fn each_failed_record_of_a_batch_reports_its_own_error_and_attempt_count()
         "b1" | "c1" => DeliveryVerdict::retry_later(AttemptFailure::Missing, "no queue".into()),
         _ => DeliveryVerdict::Accepted,
     });
-    let (accepted, mut refused) = outcome(client, &["a1", "b1", "c1", "d1", "a2"]).await;
+    let (accepted, mut refused) =
+        outcome_with_settings(client, with_max_attempts(4), &["a1", "b1", "c1", "d1", "a2"]).await;
     refused.sort_by_key(|(seq, ..)| *seq);
     let [large, missing] = [RecordFault::TooLarge, RecordFault::UnknownTopic].map(DeliveryErrorKind::Record);
-    assert_eq!(refused, [(0, large, 1), (1, missing, 5), (2, missing, 5)]);
+    assert_eq!(refused, [(0, large, 1), (1, missing, 4), (2, missing, 4)]);
     assert_eq!(accepted, ["d1"], "a2 waits until the refusal of a1 is settled");
 }
 
@@ -147,21 +160,49 @@ async fn only_the_first_failed_record_of_a_key_uses_up_attempts() {
         "a2" | "a3" => DeliveryVerdict::retry_later(AttemptFailure::Missing, "no queue".into()),
         _ => DeliveryVerdict::Accepted,
     });
-    let mut settings = settings();
+    let mut settings = with_max_attempts(4);
     settings.limits.per_key = RecordsPerKey::AtMost(4);
     let (accepted, refused) = outcome_with_settings(client, settings, &["a1", "a2", "a3", "a4", "a5"]).await;
     assert_eq!(accepted, ["a1", "a4"], "only a record of the same request overtakes");
-    assert_eq!(refused, [(1, DeliveryErrorKind::Record(RecordFault::UnknownTopic), 5)]);
+    assert_eq!(refused, [(1, DeliveryErrorKind::Record(RecordFault::UnknownTopic), 4)]);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_topic_known_to_be_missing_gets_one_attempt_unless_max_attempts_is_configured() {
-    for (max_attempts, expected) in [(5, [5, 1]), (3, [3, 3])] {
+    for (max_attempts, expected) in [(5, 1), (3, 3)] {
         let client = Scripted::new(|_| DeliveryVerdict::retry_later(AttemptFailure::Missing, "no queue".into()));
-        let mut settings = settings();
-        settings.retry.max_attempts = Some(max_attempts);
-        let (_, refused) = outcome_with_settings(client, settings, &["a>gone", PAUSE, "b>gone"]).await;
-        assert_eq!(Vec::from_iter(refused.iter().map(|(.., attempts)| *attempts)), expected);
+        let names = [WAIT, "a>gone", PAUSE, "b>gone"];
+        let (_, refused) = outcome_with_settings(client, with_max_attempts(max_attempts), &names).await;
+        assert!(
+            matches!(refused[..], [(_, _, 6..), (_, _, second)] if second == expected),
+            "{refused:?}"
+        );
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_missing_topic_or_a_refusal_counts_only_once_it_has_lasted() {
+    let missing = DeliveryVerdict::retry_later(AttemptFailure::Missing, "no queue".into());
+    let (forbidden, unauthenticated) = (DeliveryVerdict::forbidden, DeliveryVerdict::unauthenticated);
+    for (verdict, seconds, arrives) in [
+        (missing.clone(), 59, true),
+        (missing, 70, false),
+        (forbidden("403".into()), 59, true),
+        (forbidden("403".into()), 200, false),
+        (unauthenticated("401".into()), 9, true),
+        (unauthenticated("401".into()), 30, false),
+    ] {
+        let case = format!("{verdict:?} for {seconds} s");
+        let ends = tokio::time::Instant::now() + Duration::from_secs(seconds);
+        let client = Scripted::new(move |_| {
+            if tokio::time::Instant::now() < ends {
+                verdict.clone()
+            } else {
+                DeliveryVerdict::Accepted
+            }
+        });
+        let (accepted, _) = outcome(client, &[WAIT, "a1"]).await;
+        assert_eq!(accepted == ["a1"], arrives, "{case}");
     }
 }
 

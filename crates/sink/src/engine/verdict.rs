@@ -66,7 +66,7 @@ pub enum DeliveryVerdict {
     /// The target did not store this record of a run. It is sent again, and that is no failed attempt. With `alone`, the
     /// record may be at fault, and an attempt of its own must tell.
     Postponed { alone: bool },
-    /// The target denies access, whatever the event. The engine waits if this access has worked, and halts otherwise.
+    /// The target denies access, whatever the event. The engine halts once that has lasted, unless this access has worked.
     Forbidden { why: Diagnosis, access: RequiredAccess },
     /// The pipeline must halt.
     Fatal { why: Diagnosis },
@@ -88,6 +88,12 @@ impl DeliveryVerdict {
             why,
             access: RequiredAccess::SinkWrite,
         }
+    }
+
+    /// The target does not accept the request's credentials.
+    pub fn unauthenticated(why: Diagnosis) -> Self {
+        let access = RequiredAccess::SinkCredentials;
+        Self::Forbidden { why, access }
     }
 
     /// The connection to `target` broke during the attempt.
@@ -189,7 +195,7 @@ pub enum AttemptFailure {
     Busy,
     /// The target asks for a pause of all requests.
     Overloaded,
-    /// The target refuses a login or a right that has worked.
+    /// The target refuses a login or a right, and the pipeline waits for it.
     Denied,
     /// One side does not accept the other side's certificate.
     Certificate,
