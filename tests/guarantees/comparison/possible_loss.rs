@@ -23,6 +23,7 @@ fn an_outbox_whose_rows_are_deleted_at_once_goes_on_with_an_alert_that_lasts_unt
         eventually(DEADLINE, "the later events", || first_copies(&bed).len() == 4);
         relay.stop();
         relay.checked(1, &[MAY_BE_MISSING]);
+        relay.expect_error(MAY_BE_MISSING);
         for arguments in [&["--once"][..], &["--once", "--refill"]] {
             relay.start_with(arguments);
             assert_eq!(relay.wait_exit(DEADLINE), 1, "{}", relay.log());

@@ -208,7 +208,8 @@ impl Outbox {
     /// Begins anew: the rows that the table has at the next query count as read.
     pub(super) fn forget_rows(&mut self) {
         (self.known, self.has_baseline) = (KnownRows::default(), false);
-        (self.sent_top, self.compared_top, self.renewed_top, self.round) = (None, None, None, None);
+        (self.sent_top, self.compared_top, self.renewed_top) = (None, None, None);
+        self.round.take_if(|round| round.keys.is_none());
         (self.facts.former, self.facts.last_time) = (None, None);
     }
 
@@ -221,14 +222,15 @@ impl Outbox {
         let (has_baseline, last_time) = (self.has_baseline, self.facts.last_time);
         self.forget_rows();
         (self.facts.former, self.facts.last_time, self.has_baseline) = (former, last_time, has_baseline);
-        self.is_rebuilt = true;
+        (self.is_rebuilt, self.round) = (true, None);
     }
 
     /// Notes inserted rows of one table. Returns their lowest and highest point; `None` if they cannot be compared.
     pub(super) fn note_rows(&mut self, events: &[ChangeEvent]) -> Option<Run> {
         let span = self.add_points(events);
         if span.is_none() {
-            (self.has_baseline, self.round) = (false, None);
+            self.has_baseline = false;
+            self.round.take_if(|round| round.keys.is_none());
         }
         (self.uncompared_rows, self.idle_sweeps) = (self.uncompared_rows.saturating_add(events.len()), 0);
         span
