@@ -114,10 +114,11 @@ fn answers_that_pass_cause_no_halt_and_no_dead_letter(bed: &Bed, proxy: &BrokerP
     proxy.answer_lookups_with(&bed.events(), None);
     relay.wait_published(1);
 
+    proxy.record_requests();
     proxy.answer_writes_with(Some(CORRUPT_MESSAGE));
     bed.app().emit(&Event::of("2"));
     eventually(DEADLINE, "three refused writes", || {
-        relay.status()["pipelines"][0]["restarts"].as_u64() >= Some(3)
+        proxy.count_requests(PRODUCE, &bed.events()) >= 3
     });
     proxy.answer_writes_with(None);
     relay.wait_published(2);
@@ -129,7 +130,8 @@ fn answers_that_pass_cause_no_halt_and_no_dead_letter(bed: &Bed, proxy: &BrokerP
 fn answers_that_last_make_dead_letters() {
     let (broker, proxy) = broker_behind_proxy();
     let bed = bed_on(&broker, 1);
-    let file = through(&proxy, &bed, "exactly_once: false") + DEAD_LETTERS;
+    // librdkafka retries a corrupt message without a limit.
+    let file = through(&proxy, &bed, "producer: direct") + DEAD_LETTERS;
     let mut relay = bed.relay(&file).env(ANSWER_TIME, "2000");
     relay.expect_error("librdkafka");
     relay.start_ready();
