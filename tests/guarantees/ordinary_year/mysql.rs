@@ -123,12 +123,12 @@ scenario!(pt_online_schema_change_of_another_table: #[ignore] mysql, #[ignore] m
 scenario!(gh_ost_runs_twice: #[ignore] mysql, mariadb; COUNTER;
     [gh_ost("ADD note text"), gh_ost("MODIFY id bigint AUTO_INCREMENT")].concat());
 
-scenario!(renamed_created_and_filled_from_the_old_table: #[ignore] mysql, #[ignore] mariadb; COUNTER; [
+scenario!(renamed_created_and_filled_from_the_old_table: mysql, mariadb; COUNTER; [
     Sql("RENAME TABLE outbox TO outbox_old; CREATE TABLE outbox LIKE outbox_old;
          INSERT INTO outbox SELECT * FROM outbox_old; DROP TABLE outbox_old"),
 ] => UnreadyMeanwhile);
 
-scenario!(created_again_before_events_with_an_earlier_time: #[ignore] mysql, #[ignore] mariadb; COUNTER; [
+scenario!(created_again_before_events_with_an_earlier_time: mysql, mariadb; COUNTER; [
     Sql("DROP TABLE outbox; CREATE TABLE outbox (id int AUTO_INCREMENT PRIMARY KEY, <columns>, <created_at>) AUTO_INCREMENT = 100"),
     Comparison,
     Deploy("INSERT INTO outbox (<fields>, created_at) VALUES (<values>, now() - INTERVAL 5 MINUTE)"),
@@ -212,7 +212,7 @@ scenario!(the_counter_is_zerofill: #[ignore] mysql, #[ignore] mariadb;
 
 // Locks, privileges and connections.
 
-scenario!(lock_tables: #[ignore] mysql, #[ignore] mariadb; COUNTER; [
+scenario!(lock_tables: mysql, #[ignore] mariadb; COUNTER; [
     Pause,
     Session("LOCK TABLES outbox WRITE"),
     Comparison,
@@ -226,6 +226,8 @@ scenario!(privileges_change_and_connections_are_limited: #[ignore] mysql, #[igno
     Admin("ALTER USER <name> WITH MAX_USER_CONNECTIONS 3"),
     Stop,
     Start,
+    // The comparison needs a fourth connection.
+    Admin("ALTER USER <name> WITH MAX_USER_CONNECTIONS 10"),
 ]);
 
 scenario!(idle_connections_are_killed: #[ignore] mysql, #[ignore] mariadb; COUNTER; [

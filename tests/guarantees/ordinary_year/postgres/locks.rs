@@ -12,7 +12,7 @@ const ALL_TABLES: Outbox = SERIAL.after_init(
 );
 const LOCK_ORDERS: Step = Step::Session("BEGIN; ALTER TABLE orders ALTER total TYPE bigint");
 
-scenario!(on_the_outbox: #[ignore] postgres; SERIAL; [
+scenario!(on_the_outbox: postgres; SERIAL; [
     Pause,
     Session("BEGIN; ALTER TABLE outbox ALTER id TYPE bigint"),
     Comparison,
@@ -21,16 +21,16 @@ scenario!(on_the_outbox: #[ignore] postgres; SERIAL; [
     Resume,
 ]);
 
-scenario!(on_an_old_partition: #[ignore] postgres; PARTITIONED; [
+scenario!(on_an_old_partition: postgres; PARTITIONED; [
     Session("BEGIN; LOCK outbox_1"),
     Comparison,
     NoQueryLingers,
     Session("COMMIT"),
 ]);
 
-scenario!(on_another_table: #[ignore] postgres; WITH_ORDERS; [LOCK_ORDERS, Comparison, NoQueryLingers, Session("COMMIT")]);
+scenario!(on_another_table: postgres; WITH_ORDERS; [LOCK_ORDERS, Comparison, NoQueryLingers, Session("COMMIT")]);
 
-scenario!(on_another_table_while_the_outbox_changes: #[ignore] postgres; WITH_ORDERS; [
+scenario!(on_another_table_while_the_outbox_changes: postgres; WITH_ORDERS; [
     LOCK_ORDERS,
     Sql("ALTER TABLE outbox ADD note text"),
     Comparison,
@@ -38,7 +38,7 @@ scenario!(on_another_table_while_the_outbox_changes: #[ignore] postgres; WITH_OR
     Session("COMMIT"),
 ]);
 
-scenario!(on_another_table_during_a_restart: #[ignore] postgres; WITH_ORDERS; [
+scenario!(on_another_table_during_a_restart: postgres; WITH_ORDERS; [
     LOCK_ORDERS,
     Stop,
     Start,
@@ -47,7 +47,7 @@ scenario!(on_another_table_during_a_restart: #[ignore] postgres; WITH_ORDERS; [
     Session("COMMIT"),
 ]);
 
-scenario!(under_all_tables_with_analyze: #[ignore] postgres; ALL_TABLES; [
+scenario!(under_all_tables_with_analyze: postgres; ALL_TABLES; [
     LOCK_ORDERS,
     Comparison,
     Sql("ANALYZE outbox"),
@@ -56,7 +56,7 @@ scenario!(under_all_tables_with_analyze: #[ignore] postgres; ALL_TABLES; [
     Session("COMMIT"),
 ]);
 
-scenario!(under_all_tables_with_autovacuum: #[ignore] postgres; ALL_TABLES; [
+scenario!(under_all_tables_with_autovacuum: postgres; ALL_TABLES; [
     Admin("ALTER SYSTEM SET autovacuum_naptime = 1; SELECT pg_reload_conf()"),
     LOCK_ORDERS,
     Call(write_until_autovacuum_analyzes),
@@ -65,7 +65,7 @@ scenario!(under_all_tables_with_autovacuum: #[ignore] postgres; ALL_TABLES; [
     Session("COMMIT"),
 ]);
 
-scenario!(under_all_tables_during_a_restart: #[ignore] postgres; ALL_TABLES; [
+scenario!(under_all_tables_during_a_restart: postgres; ALL_TABLES; [
     LOCK_ORDERS,
     Stop,
     Start,

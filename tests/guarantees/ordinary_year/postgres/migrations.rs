@@ -30,16 +30,16 @@ scenario!(local_times_become_timestamptz: #[ignore] postgres;
     [Sql("ALTER TABLE outbox ALTER created_at TYPE timestamptz USING created_at AT TIME ZONE INTERVAL '-5 hours',
                              ALTER created_at SET DEFAULT now()")]);
 
-scenario!(a_time_is_corrected: #[ignore] postgres; UUID; [
+scenario!(a_time_is_corrected: postgres; UUID; [
     Sql("UPDATE outbox SET created_at = created_at + interval '1 s' WHERE payload ->> 'n' = '2'"),
 ]);
 
-scenario!(a_time_is_corrected_beside_a_new_column: #[ignore] postgres; UUID; [
+scenario!(a_time_is_corrected_beside_a_new_column: postgres; UUID; [
     Sql("BEGIN; UPDATE outbox SET created_at = created_at + interval '1 s' WHERE payload ->> 'n' = '2';
          ALTER TABLE outbox ADD note text; COMMIT"),
 ]);
 
-scenario!(flyway_rolls_a_failed_rebuild_back: #[ignore] postgres; SERIAL; [
+scenario!(flyway_rolls_a_failed_rebuild_back: postgres; SERIAL; [
     Pause,
     Session("SELECT pg_advisory_lock(77431708279161); BEGIN; DROP TABLE outbox;
              CREATE TABLE outbox (id bigserial PRIMARY KEY, <columns>); ALTER PUBLICATION <publication> ADD TABLE outbox; <undone>"),

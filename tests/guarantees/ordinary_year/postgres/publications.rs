@@ -27,9 +27,12 @@ scenario!(recreated_in_one_transaction_with_kept_rows: #[ignore] postgres; UUID;
 
 scenario!(recreated_in_one_transaction_with_debeziums_table: #[ignore] postgres; DEBEZIUM; [RECREATE]);
 
-scenario!(table_dropped_and_added_with_rows_deleted_at_once: #[ignore] postgres; SERIAL.deleted_at_once(); [DROP_AND_ADD]);
+// The catalog does not show which transaction has dropped the table from the publication. Without rows, nothing else can.
+scenario!(table_dropped_and_added_with_rows_deleted_at_once: #[ignore] postgres; SERIAL.deleted_at_once(); [
+    DROP_AND_ADD,
+] => AlertUntilAccepted);
 
-scenario!(table_dropped_and_added_with_the_applications_ids: #[ignore] postgres; APPLICATION_IDS; [DROP_AND_ADD]);
+scenario!(table_dropped_and_added_with_the_applications_ids: postgres; APPLICATION_IDS; [DROP_AND_ADD]);
 
 scenario!(table_dropped_and_added_after_a_purge: #[ignore] postgres; SERIAL; [
     Pause,
@@ -37,7 +40,7 @@ scenario!(table_dropped_and_added_after_a_purge: #[ignore] postgres; SERIAL; [
     DROP_AND_ADD,
     Comparison,
     Resume,
-]);
+] => AlertUntilAccepted);
 
 scenario!(recreated_outside_a_transaction_with_kept_rows: #[ignore] postgres; SERIAL; [RECREATE_WITHOUT_TRANSACTION] => UnreadyMeanwhile);
 
@@ -59,7 +62,7 @@ scenario!(the_slot_is_dropped: #[ignore] postgres; SERIAL; [
     Start,
 ] => HaltUntilRefill);
 
-scenario!(a_refill_beside_an_open_transaction_in_another_database: #[ignore] postgres; SERIAL; [
+scenario!(a_refill_beside_an_open_transaction_in_another_database: postgres; SERIAL; [
     Call(begin_a_job_in_another_database),
     Sql("ALTER PUBLICATION <publication> DROP TABLE outbox; <event>; <event>;
          ALTER PUBLICATION <publication> ADD TABLE outbox"),

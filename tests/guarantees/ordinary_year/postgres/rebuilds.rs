@@ -35,7 +35,7 @@ scenario!(swap_with_a_time_column_of_another_name: #[ignore] postgres;
     Outbox::new("CREATE TABLE outbox (id serial PRIMARY KEY, <columns>, occurred_at timestamptz NOT NULL DEFAULT now())");
     [migration(&[BEGIN_COPY, KEEP_COUNTER, SWAP, PUBLISH, "COMMIT"])]);
 
-scenario!(swap_without_a_time_column: #[ignore] postgres; SERIAL_WITHOUT_TIME; [
+scenario!(swap_without_a_time_column: postgres; SERIAL_WITHOUT_TIME; [
     migration(&[BEGIN_COPY, KEEP_COUNTER, SWAP, PUBLISH, "COMMIT"]),
 ]);
 
@@ -65,11 +65,11 @@ scenario!(swap_with_a_uuid_is_published_later: #[ignore] postgres; UUID; [
     migration(&[BEGIN_COPY, SWAP, COMMIT_AND_WRITE, PUBLISH]),
 ] => HaltUntilRefill);
 
-scenario!(swap_with_a_bigint_id_is_published_later: #[ignore] postgres; SERIAL; [
+scenario!(swap_with_a_bigint_id_is_published_later: postgres; SERIAL; [
     migration(&[BEGIN_COPY, WIDEN_COUNTER, SWAP, COMMIT_AND_WRITE, PUBLISH]),
 ] => HaltUntilRefill);
 
-scenario!(swap_with_a_bigint_id_is_published_later_while_tailpost_is_stopped: #[ignore] postgres; SERIAL; [
+scenario!(swap_with_a_bigint_id_is_published_later_while_tailpost_is_stopped: postgres; SERIAL; [
     Stop,
     migration(&[BEGIN_COPY, WIDEN_COUNTER, SWAP, COMMIT_AND_WRITE, PUBLISH]),
     Start,
@@ -80,13 +80,13 @@ scenario!(created_again_and_published_later: #[ignore] postgres; UUID; [
          GRANT SELECT ON outbox TO <name>; COMMIT; <event>; <event>; ALTER PUBLICATION <publication> ADD TABLE outbox"),
 ] => HaltUntilRefill);
 
-scenario!(created_again_with_a_new_counter_and_published_later: #[ignore] postgres; UUID; [
+scenario!(created_again_with_a_new_counter_and_published_later: postgres; UUID; [
     Sql("BEGIN; DROP TABLE outbox;
          CREATE TABLE outbox (id uuid PRIMARY KEY DEFAULT gen_random_uuid(), seq bigserial UNIQUE, <columns>, <created_at>);
          GRANT SELECT ON outbox TO <name>; COMMIT; <event>; <event>; ALTER PUBLICATION <publication> ADD TABLE outbox"),
 ] => HaltUntilRefill);
 
-scenario!(created_again_before_an_event_with_an_earlier_time: #[ignore] postgres; UUID; [
+scenario!(created_again_before_an_event_with_an_earlier_time: postgres; UUID; [
     Sql("BEGIN; DROP TABLE outbox; CREATE TABLE outbox (id uuid PRIMARY KEY DEFAULT gen_random_uuid(), <columns>, <created_at>);
          GRANT SELECT ON outbox TO <name>; ALTER PUBLICATION <publication> ADD TABLE outbox; COMMIT"),
     Comparison,
