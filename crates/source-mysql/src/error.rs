@@ -6,8 +6,8 @@ use tailpost_binlog::events::BinlogError;
 use tailpost_binlog::events::xid::XidError;
 use tailpost_binlog::rows::{PlanError, RowError, TableMapError};
 use tailpost_clients::hosting::DatabaseHosting;
-use tailpost_clients::mysql::MysqlClientError;
 use tailpost_clients::mysql::packet::{MysqlServerError, OR_BY_ROLE};
+use tailpost_clients::mysql::{ER_LOCK_WAIT_TIMEOUT, MysqlClientError};
 use tailpost_core::position::{BinlogCoordinates, MysqlPosition, ServerIdentity};
 use tailpost_core::report::{ACCOUNT, Diagnosis, Failure, RecoveryAction};
 use tailpost_source::error::{DatabaseError, Fault, GapKind, REUSED_IDS, Remedies};
@@ -350,8 +350,6 @@ impl MysqlError {
         }
     }
 }
-
-pub(crate) const ER_LOCK_WAIT_TIMEOUT: u16 = 1205;
 
 impl DatabaseError for MysqlError {
     #[deny(clippy::wildcard_enum_match_arm)]

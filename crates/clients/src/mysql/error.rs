@@ -88,6 +88,19 @@ impl MysqlClientError {
         }
     }
 
+    /// For a lock that the server has reported only as a warning.
+    pub fn lock_timeout(action: &'static str) -> Self {
+        let (state, message) = ("HY000".to_owned(), "a table is locked".to_owned());
+        Self::from_server_error(
+            action,
+            MysqlServerError {
+                code: super::ER_LOCK_WAIT_TIMEOUT,
+                state,
+                message,
+            },
+        )
+    }
+
     /// Whether a login, a right or a certificate has failed.
     pub fn is_auth_or_tls_failure(&self) -> bool {
         match self {

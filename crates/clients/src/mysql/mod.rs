@@ -8,6 +8,8 @@ pub mod writer;
 
 pub use error::MysqlClientError;
 
+pub const ER_LOCK_WAIT_TIMEOUT: u16 = 1205;
+
 /// Whether a server accepts writes, judged by its variables. An Aurora reader sets only `innodb_read_only`.
 pub fn accepts_writes<'a>(variable: impl Fn(&str) -> Option<&'a str>) -> bool {
     matches!(variable("read_only"), Some("0" | "OFF")) && !matches!(variable("innodb_read_only"), Some("1" | "ON"))

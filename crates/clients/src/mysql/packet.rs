@@ -142,8 +142,10 @@ impl Failure for MysqlServerError {
 /// A row of a query result in the text protocol.
 pub type MysqlTextRow = Vec<Option<String>>;
 
+pub type RawRow = Vec<Option<Bytes>>;
+
 /// Parses one row of a query result. Returns `None` if the bytes are malformed.
-pub(crate) fn parse_raw_row(payload: &Bytes, columns: u64) -> Option<Vec<Option<Bytes>>> {
+pub(crate) fn parse_raw_row(payload: &Bytes, columns: u64) -> Option<RawRow> {
     let mut rest = payload.as_ref();
     let mut row = Vec::new();
     for _ in 0..columns {
@@ -159,10 +161,9 @@ pub(crate) fn parse_raw_row(payload: &Bytes, columns: u64) -> Option<Vec<Option<
     rest.is_empty().then_some(row)
 }
 
-/// Like [`parse_raw_row`], for cells that are text.
-pub(crate) fn parse_text_row(payload: &Bytes, columns: u64) -> Option<MysqlTextRow> {
+pub fn to_text_row(row: RawRow) -> MysqlTextRow {
     let text = |cell: Option<Bytes>| Some(String::from_utf8_lossy(&cell?).into_owned());
-    Some(parse_raw_row(payload, columns)?.into_iter().map(text).collect())
+    row.into_iter().map(text).collect()
 }
 
 /// Extracts the column name from a column description. The name follows the catalog, the schema and two table names.
@@ -231,7 +232,7 @@ mod tests {
         fn parsing_arbitrary_bytes_never_panics(bytes: Vec<u8>, columns in 0_u64..5) {
             let bytes = Bytes::from(bytes);
             let _ = MysqlServerError::parse(&bytes);
-            let _ = parse_text_row(&bytes, columns);
+            let _ = parse_raw_row(&bytes, columns).map(to_text_row);
             let _ = payload_len(&bytes);
         }
     }

@@ -2,12 +2,12 @@
 
 use std::collections::{BTreeSet, HashMap};
 
-use tailpost_clients::mysql::MysqlClientError;
 use tailpost_clients::mysql::client::MysqlClient;
+use tailpost_clients::mysql::{ER_LOCK_WAIT_TIMEOUT, MysqlClientError};
 use tailpost_core::report::Failure;
 
 use super::server::quote_literal;
-use crate::error::{ER_LOCK_WAIT_TIMEOUT, MysqlError};
+use crate::error::MysqlError;
 
 /// MariaDB reads a file for each table in a query of the catalog, and the query has a time limit.
 const MAX_DESCRIBED: usize = 500;
@@ -76,7 +76,7 @@ pub(crate) fn name_list_sql<'a>(names: impl Iterator<Item = &'a str>) -> String 
 }
 
 /// Opens the tables with all their columns, and reads no row. Returns the code with which the server refuses each table.
-/// Waits for an ALTER TABLE only while that statement commits.
+/// Waits only for an exclusive lock, which an ALTER TABLE takes to commit. If that lasts, the code is that of a lock timeout.
 pub(crate) async fn open_tables(client: &mut MysqlClient, quoted: &[String]) -> Result<Vec<Option<u16>>, MysqlError> {
     let mut refusals = Vec::new();
     for chunk in quoted.chunks(MAX_OPENED) {
@@ -89,7 +89,7 @@ pub(crate) async fn open_tables(client: &mut MysqlClient, quoted: &[String]) -> 
             refusals.push(match refusal {
                 // This statement passes the locks that keep readers out. It too needs a privilege on the whole table.
                 Some(code) if TIMEOUTS.contains(&code) => {
-                    refusal_of(client, &format!("SHOW CREATE TABLE {}", table[0]), &[]).await?
+                    refusal_of(client, &format!("SHOW CREATE TABLE {}", table[0])).await?
                 }
                 _ => refusal,
             });
@@ -104,14 +104,13 @@ async fn open_together(client: &mut MysqlClient, quoted: &[String]) -> Result<Op
         "/*M! SET STATEMENT lock_wait_timeout = 0 FOR */ SELECT /*+ MAX_EXECUTION_TIME(50) */ {}",
         Vec::from_iter(quoted.iter().map(probe)).join(", ")
     );
-    refusal_of(client, &statement, &TIMEOUTS).await
+    refusal_of(client, &statement).await
 }
 
-/// A transient error is no refusal, unless it is `expected`.
-async fn refusal_of(client: &mut MysqlClient, statement: &str, expected: &[u16]) -> Result<Option<u16>, MysqlError> {
+async fn refusal_of(client: &mut MysqlClient, statement: &str) -> Result<Option<u16>, MysqlError> {
     match client.query("open the selected tables", statement).await {
         Ok(_) => Ok(None),
-        Err(MysqlClientError::Server { source, .. }) if !source.is_transient() || expected.contains(&source.code) => {
+        Err(MysqlClientError::Server { source, .. }) if !source.is_transient() || TIMEOUTS.contains(&source.code) => {
             Ok(Some(source.code))
         }
         Err(error) => Err(error.into()),

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use tailpost_binlog::rows::{DescribedColumn, DescribedTable};
-use tailpost_clients::mysql::MysqlClientError;
 use tailpost_clients::mysql::client::MysqlClient;
+use tailpost_clients::mysql::{ER_LOCK_WAIT_TIMEOUT, MysqlClientError};
 use tailpost_core::position::{BinlogCoordinates, KeptTable, LogCoordinates};
 use tailpost_core::report::Failure;
 
@@ -77,7 +77,7 @@ impl SchemaConnection {
         const ACTION: &str = "prepare the connection for reading table definitions";
         let mut client = endpoint.connect().await?;
         client
-            .query(ACTION, "SET SESSION time_zone = '+00:00', lock_wait_timeout = 20")
+            .query(ACTION, "SET SESSION time_zone = '+00:00', lock_wait_timeout = 1")
             .await?;
         // Make MySQL show its generated invisible primary key, which the binlog always contains. Other servers reject
         // this setting, which is harmless.
@@ -150,19 +150,33 @@ impl SchemaConnection {
         Ok(rows.into_iter().flatten().flatten().next())
     }
 
+    /// Only an exclusive lock counts.
+    pub(crate) async fn leave_out_locked_tables(
+        &mut self,
+        names: &BTreeSet<String>,
+    ) -> Result<BTreeSet<String>, MysqlError> {
+        let quoted = Vec::from_iter(names.iter().map(|name| quoted_table_name(name)));
+        let refusals = names.iter().zip(open_tables(&mut self.0, &quoted).await?);
+        Ok(refusals
+            .filter(|(_, code)| *code != Some(ER_LOCK_WAIT_TIMEOUT))
+            .map(|(name, _)| name.clone())
+            .collect())
+    }
+
     /// Returns the definitions of the named tables that exist and that the user may read.
     pub(crate) async fn query_table_definitions(
         &mut self,
         names: &BTreeSet<String>,
     ) -> Result<CatalogSnapshot, MysqlError> {
         let from = self.query_log_end().await?;
-        let quoted = Vec::from_iter(names.iter().map(|name| quoted_table_name(name)));
         let split = Vec::from_iter(names.iter().map(|name| split_schema_and_table(name)));
         // An ALTER TABLE reaches the binlog and information_schema at different moments. Opening the table waits until
         // both show it.
-        open_tables(&mut self.0, &quoted).await?;
+        let is_locked = self.leave_out_locked_tables(names).await? != *names;
         let found = self.query_tables(&split).await?;
-        open_tables(&mut self.0, &quoted).await?;
+        if is_locked || self.leave_out_locked_tables(names).await? != *names {
+            return Err(MysqlClientError::lock_timeout(COLUMNS.action).into());
+        }
         let mut tables = BTreeMap::new();
         for (name, presence) in names.iter().zip(found) {
             if let TablePresence::There(present) = presence {

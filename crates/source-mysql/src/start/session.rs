@@ -226,6 +226,7 @@ async fn query_missing_table_definitions(
         return Ok(Vec::new());
     }
     let mut catalog = SchemaConnection::connect(endpoint).await?;
+    let names = catalog.leave_out_locked_tables(&names).await?;
     let snapshot = catalog.query_table_definitions(&names).await?;
     catalog.close().await;
     let seeds = snapshot

@@ -30,7 +30,7 @@ use tailpost_core::position::{BinlogCoordinates, MysqlPosition};
 use tailpost_core::report::{Diagnosis, Failure, diagnosis, log_failure};
 use tailpost_source::channel::read_ahead::SMALL_READ;
 use tailpost_source::select::ChangeSelector;
-use tailpost_source::{LogChannel, SourceError, TableCoverageReport};
+use tailpost_source::{DatabaseError, LogChannel, SourceError, TableCoverageReport};
 use tailpost_table_access::comparison::RowComparison;
 use tokio::io::AsyncReadExt;
 use tokio::sync::Notify;
@@ -248,7 +248,7 @@ impl BinlogStream {
                 tokio::select! {
                     biased; // a stop cancels the table lookup; the next start reads the rows again
                     () = log.stop.cancelled() => break BinlogStreamEnd::Stopped,
-                    described = Box::pin(self.look_up_unknown_table(table, options)) => described?,
+                    described = Box::pin(self.look_up_when_unlocked(table, options)) => described?,
                 }
                 self.heard = Instant::now();
                 self.progress.restart_timeout(self.heard);
@@ -347,6 +347,20 @@ impl BinlogStream {
         }
         for moment in notices.moments {
             self.comparison.note(moment, log);
+        }
+    }
+
+    /// The next event needs its own table's definition, so the stream waits for an exclusive lock on that table.
+    async fn look_up_when_unlocked(
+        &mut self,
+        table: PendingTableLookup,
+        options: &BinlogStreamOptions,
+    ) -> Result<(), MysqlError> {
+        loop {
+            match self.look_up_unknown_table(table.clone(), options).await {
+                Err(error) if error.fault().is_lock_timeout => {}
+                described => return described,
+            }
         }
     }
 

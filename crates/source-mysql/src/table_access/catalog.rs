@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use tailpost_clients::mysql::ER_LOCK_WAIT_TIMEOUT;
 use tailpost_core::event::SelectedAs;
 use tailpost_core::position::{DatabaseKind, DescribedColumn};
 use tailpost_core::report::diagnosis;
@@ -14,7 +15,7 @@ use super::MysqlTableConnection;
 use crate::connection::catalog::{CatalogQuery, CatalogRows, open_tables};
 use crate::error::MysqlError;
 use crate::history::schema::{SchemaConnection, TablePresence, quoted_table_name};
-use crate::monitor::coverage::{ListedTable, list_tables_with_retries};
+use crate::monitor::coverage::{ListedTable, list_tables_with_retries, require_known_engines};
 
 const FILLED_COLUMNS: CatalogQuery = CatalogQuery {
     action: "read the columns that the server fills",
@@ -35,6 +36,7 @@ const DENIED: [u16; 2] = [1142, 1143];
 impl MysqlTableConnection {
     pub(super) async fn describe_tables(&mut self) -> Result<Vec<TableDescription>, MysqlError> {
         let mut listed = list_tables_with_retries(&mut self.client, &self.selector).await?;
+        require_known_engines(&listed)?;
         listed.retain(|table| table.selection.is_some() && !has_engine(table, "BLACKHOLE"));
         let names = Vec::from_iter(listed.iter().map(ListedTable::schema_and_name));
         let quoted = Vec::from_iter(listed.iter().map(|table| quoted_table_name(&table.full_name())));
@@ -121,7 +123,8 @@ impl MysqlTableConnection {
             key,
             hides_rows: false,
             hides_columns: refusal.is_some_and(|code| DENIED.contains(&code)),
-            is_readable: refusal.is_none(),
+            // The server checks the privilege before it waits.
+            is_readable: refusal.is_none_or(|code| code == ER_LOCK_WAIT_TIMEOUT),
             published: None,
             obstacle: (!has_engine(listed, "InnoDB")).then_some(obstacle),
         }

@@ -8,14 +8,14 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use tailpost_backfill::LockWatch;
-use tailpost_clients::mysql::MysqlClientError;
 use tailpost_clients::mysql::client::MysqlClient;
+use tailpost_clients::mysql::{ER_LOCK_WAIT_TIMEOUT, MysqlClientError};
 use tailpost_source::{SourceError, TableError};
 use tailpost_table_access::TableDescription;
 use tokio::time::sleep;
 
 use crate::connection::endpoint::MysqlEndpoint;
-use crate::error::{ER_LOCK_WAIT_TIMEOUT, MysqlError};
+use crate::error::MysqlError;
 
 const ACTION: &str = "look for a migration that waits for the snapshot";
 /// Writers wait this long behind a migration on MariaDB. MySQL adds its shortest timeout, which is a second.

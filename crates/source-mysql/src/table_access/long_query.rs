@@ -31,7 +31,7 @@ impl MysqlTableConnection {
                     .await
                     .map_err(MysqlError::from)
                 {
-                    // The server locks the tables before it sends a row, and keeps the transaction. Its error is no progress.
+                    // The server locks a table before it sends its rows, and keeps the transaction. Its error is no progress.
                     Err(error) if error.fault().is_lock_timeout && Instant::now() < deadline => {
                         activity.has_read_since_last_call();
                     }

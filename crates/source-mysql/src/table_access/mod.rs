@@ -36,7 +36,7 @@ use tailpost_table_access::{
     QueryRow, RowWrite, SqlConnection, SqlDatabase, TableConnection, TableDescription, TimeColumn, UpdateRules,
     WriteOutcome,
 };
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use super::connection::endpoint::MysqlEndpoint;
 use super::connection::server::{
@@ -58,8 +58,7 @@ const SETTINGS: [&str; 3] = [
     "SET NAMES utf8mb4",
     "SET SESSION time_zone = '+00:00', sql_mode = '', autocommit = 1, innodb_lock_wait_timeout = 1, \
      lock_wait_timeout = 1, sql_select_limit = 18446744073709551615, \
-     wait_timeout = 86400 /*!50708 , max_execution_time = 0 */ /*M! , max_statement_time = 0, innodb_lock_wait_timeout = 0, \
-     lock_wait_timeout = 0 */",
+     wait_timeout = 86400 /*!50708 , max_execution_time = 0 */ /*M! , max_statement_time = 0, innodb_lock_wait_timeout = 0 */",
     "SET SESSION TRANSACTION ISOLATION LEVEL READ COMMITTED",
 ];
 
@@ -167,7 +166,13 @@ impl SqlConnection for MysqlTableConnection {
     }
 
     async fn describe_selected_tables(&mut self) -> Result<Vec<TableDescription>, SourceError> {
-        Ok(self.describe_tables().await?)
+        let deadline = Instant::now() + self.lock_timeout;
+        loop {
+            match self.describe_tables().await.map_err(SourceError::from) {
+                Err(error) if error.is_lock_timeout() && Instant::now() < deadline => {}
+                described => return described,
+            }
+        }
     }
 
     async fn set_lock_timeout(&mut self, limit: Duration) -> Result<(), SourceError> {
@@ -405,6 +410,7 @@ impl SqlConnection for MysqlTableConnection {
 
     async fn find_table_without_storage(&mut self) -> Result<Option<String>, SourceError> {
         let tables = coverage::list_tables_with_retries(&mut self.client, &self.selector).await?;
+        coverage::require_known_engines(&tables)?;
         let is_wanted = |table: &&ListedTable| table.selection.is_some() && has_engine(table, "BLACKHOLE");
         Ok(tables.iter().find(is_wanted).map(ListedTable::full_name))
     }

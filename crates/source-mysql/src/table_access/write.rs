@@ -5,14 +5,14 @@
 //! leaves out the rows for which it does not get them all.
 
 use jiff::tz::Offset;
-use tailpost_clients::mysql::MysqlClientError;
 use tailpost_clients::mysql::writer::{MysqlParameter, MysqlWriter};
+use tailpost_clients::mysql::{ER_LOCK_WAIT_TIMEOUT, MysqlClientError};
 use tailpost_source::SqlDialect;
 use tailpost_table_access::{HIDDEN_MESSAGE, RowWrite, SqlValue, TableDescription, WriteOutcome, zone_literal};
 
 use super::{MysqlTableConnection, SETTINGS};
 use crate::connection::server::{Flavor, parse_first_row_cell, quote_literal};
-use crate::error::{ER_LOCK_WAIT_TIMEOUT, MysqlError};
+use crate::error::MysqlError;
 
 const MARK: &str = "mark delivered rows";
 const DELETE: &str = "delete delivered rows";

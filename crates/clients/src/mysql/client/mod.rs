@@ -21,10 +21,11 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;
 
 pub(super) use self::kill::MysqlServer;
+use super::ER_LOCK_WAIT_TIMEOUT;
 use super::error::MysqlClientError;
 use super::packet::{
-    HEADER_BYTES, MAX_PAYLOAD, MysqlServerError, MysqlTextRow, encode_packets, parse_column_name, parse_raw_row,
-    parse_text_row, payload_len, read_length_encoded_int,
+    HEADER_BYTES, MAX_PAYLOAD, MysqlServerError, MysqlTextRow, RawRow, encode_packets, parse_column_name,
+    parse_raw_row, payload_len, read_length_encoded_int, to_text_row,
 };
 use crate::abandoned_query::{DEFAULT_LOCK_TIMEOUT, cancel_if_abandoned};
 use crate::password;
@@ -57,6 +58,8 @@ pub struct MysqlClient {
     awaits_answer: bool,
     pub(super) server: Arc<MysqlServer>,
     kills_abandoned_queries: bool,
+    /// Whether the last result has ended with warnings.
+    has_warnings: bool,
 }
 
 /// The socket of a connection that has requested the binlog. The caller now reads its packets directly.
@@ -130,6 +133,7 @@ impl MysqlClient {
             awaits_answer: false,
             server: Arc::clone(&server),
             kills_abandoned_queries: false,
+            has_warnings: false,
         };
         let mut client = client.log_in(dsn, host, tls).await?;
         client.set_lock_timeout(DEFAULT_LOCK_TIMEOUT).await?;
@@ -199,37 +203,10 @@ impl MysqlClient {
         action: &'static str,
         statement: &str,
     ) -> Result<(Vec<String>, Vec<MysqlTextRow>), MysqlClientError> {
-        let querying = self.exchange(statement, async |client| {
-            let (names, mut rows) = (client.begin_query(action, statement).await?, Vec::new());
-            while let Some(packet) = client.read_row_packet(action, &names).await? {
-                rows.push(
-                    parse_text_row(&packet, names.len() as u64)
-                        .ok_or_else(|| malformed_packet_error("a result row"))?,
-                );
-            }
-            Ok((names, rows))
-        });
-        timeout(QUERY_TIMEOUT, querying).await.unwrap_or(Err(SILENT))
-    }
-
-    /// Runs `work`, which sends the statement and reads its whole answer.
-    async fn exchange<T>(
-        &mut self,
-        statement: &str,
-        work: impl AsyncFnOnce(&mut Self) -> Result<T, MysqlClientError>,
-    ) -> Result<T, MysqlClientError> {
-        let (server, id, kills) = (
-            Arc::clone(&self.server),
-            self.connection_id,
-            self.kills_abandoned_queries,
-        );
-        let answer = if kills {
-            cancel_if_abandoned(work(self), || server.kill_query(id, statement)).await
-        } else {
-            work(self).await
-        };
-        self.awaits_answer &= !matches!(answer, Ok(_) | Err(MysqlClientError::Server { .. }));
-        answer
+        let mut rows = Vec::new();
+        let mut take = |row| rows.push(to_text_row(row));
+        let names = timeout(QUERY_TIMEOUT, self.run_statement(action, statement, &mut take)).await;
+        Ok((names.unwrap_or(Err(SILENT))?, rows))
     }
 
     /// Runs a query without a time limit, and passes on each row as it arrives.
@@ -237,16 +214,54 @@ impl MysqlClient {
         &mut self,
         action: &'static str,
         statement: &str,
-        take: &mut (dyn FnMut(Vec<Option<Bytes>>) + Send),
+        take: &mut (dyn FnMut(RawRow) + Send),
     ) -> Result<(), MysqlClientError> {
-        self.exchange(statement, async |client| {
-            let names = client.begin_query(action, statement).await?;
-            while let Some(packet) = client.read_row_packet(action, &names).await? {
+        self.run_statement(action, statement, take).await.map(drop)
+    }
+
+    /// Returns the names of the columns. If information_schema cannot lock a table, it leaves the table's facts out, and only
+    /// warns. Such a query passes its rows on, and then fails with a lock timeout.
+    async fn run_statement(
+        &mut self,
+        action: &'static str,
+        statement: &str,
+        take: &mut (dyn FnMut(RawRow) + Send),
+    ) -> Result<Vec<String>, MysqlClientError> {
+        let names = self.exchange(action, statement, take).await?;
+        let mut is_incomplete = false;
+        if std::mem::take(&mut self.has_warnings) && statement.contains("information_schema") {
+            let code = Some(Bytes::from(ER_LOCK_WAIT_TIMEOUT.to_string()));
+            let mut look = |warning: RawRow| is_incomplete |= warning.get(1) == Some(&code);
+            self.exchange(action, "SHOW WARNINGS", &mut look).await?;
+        }
+        if is_incomplete {
+            return Err(MysqlClientError::lock_timeout(action));
+        }
+        Ok(names)
+    }
+
+    /// Sends a statement, and reads its whole answer.
+    async fn exchange(
+        &mut self,
+        action: &'static str,
+        statement: &str,
+        take: &mut (dyn FnMut(RawRow) + Send),
+    ) -> Result<Vec<String>, MysqlClientError> {
+        let server = self.kills_abandoned_queries.then(|| Arc::clone(&self.server));
+        let id = self.connection_id;
+        let reading = async {
+            let names = self.begin_query(action, statement).await?;
+            while let Some(packet) = self.read_row_packet(action, &names).await? {
                 take(parse_raw_row(&packet, names.len() as u64).ok_or_else(|| malformed_packet_error("a result row"))?);
             }
-            Ok(())
-        })
-        .await
+            Ok(names)
+        };
+        let answer = match server {
+            Some(server) => cancel_if_abandoned(reading, || server.kill_query(id, statement)).await,
+            None => reading.await,
+        };
+        self.awaits_answer &= !matches!(answer, Ok(_) | Err(MysqlClientError::Server { .. }));
+        answer
     }
 
     /// Sends a statement, and returns the names of its result's columns. A statement without a result has none.
@@ -286,7 +301,10 @@ impl MysqlClient {
         let mut packet = self.read_packet_with_limit(action, MAX_PAYLOAD).await?;
         match packet.first() {
             Some(0xFF) => return Err(MysqlClientError::from_server_error(action, parse_server_error(&packet))),
-            Some(0xFE) if packet.len() < 9 => return Ok(None),
+            Some(0xFE) if packet.len() < 9 => {
+                self.has_warnings = packet.get(1..3) != Some(&[0, 0]);
+                return Ok(None);
+            }
             _ if packet.len() < MAX_PAYLOAD => return Ok(Some(packet)),
             _ => {}
         }

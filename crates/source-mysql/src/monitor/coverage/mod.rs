@@ -7,16 +7,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 pub(crate) use filters::try_first_supported_query;
+use tailpost_clients::mysql::MysqlClientError;
 use tailpost_clients::mysql::client::MysqlClient;
+use tailpost_clients::mysql::packet::to_text_row;
 use tailpost_config as config;
 use tailpost_config::NamePattern;
 use tailpost_core::event::SelectedAs;
 use tailpost_core::report::{ACCOUNT, Diagnosis, diagnosis, log_failure};
 use tailpost_core::row::NameCase;
 use tailpost_facts::SourceHandle;
-use tailpost_source::TableCoverageReport;
 use tailpost_source::select::ChangeSelector;
 use tailpost_source::table_coverage::{TableCoverageResult, describe_unselected_outbox, unselected_outbox_patterns};
+use tailpost_source::{DatabaseError, TableCoverageReport};
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 
@@ -37,6 +39,7 @@ const PACE_WITH_FAULTS: Duration = Duration::from_secs(3);
 /// Delay between a DDL statement and the check of the tables, so that a migration's DROP followed by CREATE raises no
 /// alarm.
 const DDL_CHECK_DELAY: Duration = Duration::from_secs(1);
+const LISTING_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A table or view that may match one of the configured table patterns.
 #[derive(Debug, Clone)]
@@ -48,6 +51,8 @@ pub(crate) struct ListedTable {
     /// How the pipeline uses the table. `None` for a view, or if no configured pattern matches the table on this
     /// server.
     pub(crate) selection: Option<SelectedAs>,
+    /// MariaDB shows only the name of a table that has an exclusive lock.
+    pub(crate) is_locked: bool,
 }
 
 impl ListedTable {
@@ -102,7 +107,7 @@ pub(crate) async fn watch_selected_tables(
     }
 }
 
-/// Checks the selected tables against the server. Returns the problems found and the selected tables.
+/// Checks the selected tables against the server. Returns the problems found and the tables that were checked.
 pub(crate) async fn check_selected_tables(
     client: &mut MysqlClient,
     config: &config::MysqlSourceConfig,
@@ -137,8 +142,14 @@ pub(crate) async fn check_selected_tables(
         comparison
             .faults
             .extend(filters.describe_filter_excluding_table(&table.schema, &table.name));
-        comparison.faults.extend(unreplicated_engine_message(table, variables));
     }
+    // A later check covers the locked tables.
+    tables.retain(|table| !table.is_locked);
+    comparison.faults.extend(
+        tables
+            .iter()
+            .filter_map(|table| unreplicated_engine_message(table, variables)),
+    );
     let (outboxes, captured): (Vec<_>, Vec<_>) = tables
         .iter()
         .partition(|table| table.selection == Some(SelectedAs::Outbox));
@@ -217,6 +228,13 @@ pub(crate) async fn list_tables_with_retries(
     Ok(tables)
 }
 
+pub(crate) fn require_known_engines(tables: &[ListedTable]) -> Result<(), MysqlError> {
+    if tables.iter().any(|table| table.is_locked && table.selection.is_some()) {
+        return Err(MysqlClientError::lock_timeout("describe the selected tables").into());
+    }
+    Ok(())
+}
+
 /// Lists the tables and views that match one of the patterns, ignoring case.
 async fn list_matching_tables(
     client: &mut MysqlClient,
@@ -224,28 +242,42 @@ async fn list_matching_tables(
     patterns: &[&NamePattern],
 ) -> Result<Vec<ListedTable>, MysqlError> {
     let statement = format!(
-        "SELECT TABLE_SCHEMA, TABLE_NAME, IF(TABLE_TYPE IN ({TABLE_TYPES}), COALESCE(ENGINE, ''), NULL) \
+        "/*M! SET STATEMENT lock_wait_timeout = 1 FOR */ \
+         SELECT TABLE_SCHEMA, TABLE_NAME, IF(TABLE_TYPE IN ({TABLE_TYPES}), COALESCE(ENGINE, ''), NULL) \
          FROM information_schema.TABLES WHERE TABLE_SCHEMA NOT IN ({}) AND ({}) ORDER BY 1, 2",
         SYSTEM_SCHEMAS.map(quote_literal).join(", "),
         table_patterns_to_sql_condition(patterns.iter().copied())
     );
-    let tables = client
-        .query("list the tables", &statement)
-        .await?
-        .into_iter()
-        .filter_map(|row| {
-            let mut cells = row.into_iter();
-            let schema = cells.next()??;
-            let name = cells.next()??;
-            let engine = cells.next()?;
-            let selection = selector.table_role(&schema, &name).filter(|_| engine.is_some());
-            Some(ListedTable {
-                schema,
-                name,
-                engine,
-                selection,
-            })
-        });
+    let mut rows = Vec::new();
+    let mut take = |row| rows.push(to_text_row(row));
+    let listed = timeout(
+        LISTING_TIMEOUT,
+        client.for_each_row("list the tables", &statement, &mut take),
+    )
+    .await;
+    let has_locked = match listed
+        .unwrap_or(Err(MysqlClientError::Silent {
+            silence: LISTING_TIMEOUT,
+        }))
+        .map_err(MysqlError::from)
+    {
+        Err(error) if error.fault().is_lock_timeout && !rows.is_empty() => true,
+        listed => listed.map(|()| false)?,
+    };
+    let tables = rows.into_iter().filter_map(|row| {
+        let mut cells = row.into_iter();
+        let schema = cells.next()??;
+        let name = cells.next()??;
+        let engine = cells.next()?;
+        let selection = selector.table_role(&schema, &name).filter(|_| engine.is_some());
+        Some(ListedTable {
+            is_locked: has_locked && engine.as_deref() == Some(""),
+            schema,
+            name,
+            engine,
+            selection,
+        })
+    });
     Ok(tables.collect())
 }
 
