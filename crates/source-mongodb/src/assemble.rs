@@ -7,11 +7,12 @@ use tailpost_config::MongodbSourceConfig;
 use tailpost_core::batch::LogBatch;
 use tailpost_core::event::{ChangeEvent, Operation};
 use tailpost_core::position::{
-    ClusterTime, EventPosition, History, MongodbEventPosition, MongodbPosition, OplogLandmark, Position,
+    Checkpoint, ClusterTime, EventPosition, History, MongodbEventPosition, MongodbPosition, OplogLandmark, Position,
 };
 use tailpost_core::report::log_failure;
 use tailpost_core::skip::SkipCounts;
 use tailpost_source::TableCoverageReport;
+use tailpost_source::channel::read_rows::ReadRows;
 use tailpost_source::select::ChangeSelector;
 use tailpost_source::table_coverage::renamed_outboxes::RenamedOutboxes;
 
@@ -28,6 +29,7 @@ pub(crate) struct StreamAssembler {
     pub(crate) halts_at_replaced_outbox: bool,
     pub(crate) report: TableCoverageReport,
     pub(crate) renamed_outboxes: RenamedOutboxes,
+    pub(crate) read_rows: ReadRows,
     /// The end of the oplog when the connection began.
     pub(crate) log_end: ClusterTime,
     pub(crate) position: MongodbPosition,
@@ -45,6 +47,8 @@ pub(crate) enum StreamEnd {
     Failed(MongodbError),
     /// The server filters the events by name, so only a new stream can watch the outbox's new name.
     OutboxRenamed,
+    /// Another collection has taken this outbox's name, at this time in microseconds since 1970.
+    OutboxReplaced(String, i64),
 }
 
 /// The batches of one reply, and the end of the stream after them.
@@ -67,6 +71,7 @@ impl StreamAssembler {
             halts_at_replaced_outbox: true,
             report: TableCoverageReport::default(),
             renamed_outboxes: RenamedOutboxes::default(),
+            read_rows: ReadRows::default(),
             log_end: position.time,
             unreached_start: Some(position.resume_time()),
             position,
@@ -82,6 +87,10 @@ impl StreamAssembler {
         let (mut batches, mut bytes, mut end) = (Vec::new(), 0, None);
         for event in &events {
             if bytes >= batch_bytes {
+                if !self.renamed_outboxes.is_empty() {
+                    // A later event of this reply may archive one of these.
+                    self.read_rows.note(&self.events);
+                }
                 batches.push(self.take_batch(true));
                 bytes = 0;
             }
@@ -110,9 +119,23 @@ impl StreamAssembler {
         LogBatch {
             events: std::mem::take(&mut self.events),
             skipped: std::mem::take(&mut self.skipped),
-            end: self.past.at(Position::Mongodb(Box::new(self.position.clone()))),
+            end: self.checkpoint(),
             more_follows,
         }
+    }
+
+    pub(crate) fn checkpoint(&self) -> Checkpoint {
+        self.past.at(Position::Mongodb(Box::new(self.position.clone())))
+    }
+
+    /// Whether the document is a copy of one that the stream has brought for this outbox before `time_us`.
+    pub(crate) fn is_copy(&mut self, outbox: &str, document: &RawDocument, time_us: i64) -> bool {
+        let (database, collection) = outbox.split_once('.').unwrap_or_default();
+        let change = self.decoder.decode(database, collection, document);
+        (change.inserted_row()).is_some_and(|(table, row)| {
+            self.read_rows
+                .is_archived(Some(outbox), table, row, time_us, &self.events)
+        })
     }
 
     /// Returns the token, unless the position is already past it.
@@ -137,6 +160,8 @@ impl StreamAssembler {
         }
         let (database, collection) = read_namespace(event, "ns")?;
         let selection = self.selector.table_role(database, collection);
+        let written_ms = event.get_datetime("wallTime").map(|time| time.timestamp_millis());
+        let commit_time_us = written_ms.map_or(time.epoch_micros(), |millis| millis.saturating_mul(1000));
         let is_new_transaction = self.position.landmark.as_ref().is_none_or(|known| known.time < time);
         if operation == "insert" && selection.is_some() && is_new_transaction {
             self.position.landmark = Some(Arc::new(OplogLandmark {
@@ -147,11 +172,17 @@ impl StreamAssembler {
         }
         // The position must stay before a row that halts the pipeline.
         if operation == "insert" && selection.is_none() && !self.position.is_at_or_past_token(token) {
-            let (name, read_by) = (format!("{database}.{collection}"), &mut self.past.reader);
-            let judged = self
-                .renamed_outboxes
-                .judge_insert(&name, time <= self.log_end, time.epoch_micros(), read_by);
-            if let Err(halt) = judged {
+            let name = format!("{database}.{collection}");
+            let outbox = self.renamed_outboxes.archived_outbox(&name).map(str::to_owned);
+            let document = event.get_document("fullDocument")?;
+            if !outbox.is_some_and(|outbox| self.is_copy(&outbox, document, commit_time_us))
+                && let Err(halt) = self.renamed_outboxes.judge_insert(
+                    &name,
+                    time <= self.log_end,
+                    time.epoch_micros(),
+                    &mut self.past.reader,
+                )
+            {
                 return Ok(Some(StreamEnd::Failed(halt.into())));
             }
         }
@@ -162,7 +193,12 @@ impl StreamAssembler {
             "insert" => Operation::Insert,
             "update" | "replace" => Operation::Update,
             _ => {
-                let end = self.note_changed_collection(operation, &format!("{database}.{collection}"), event)?;
+                let end = self.note_changed_collection(
+                    operation,
+                    &format!("{database}.{collection}"),
+                    event,
+                    commit_time_us,
+                )?;
                 self.renamed_outboxes.store_in(&mut self.past.reader);
                 return Ok(end);
             }
@@ -174,13 +210,15 @@ impl StreamAssembler {
             self.skipped.add(reason, 1);
             return Ok(None);
         };
-        let written_ms = event.get_datetime("wallTime").map(|time| time.timestamp_millis());
+        if !self.renamed_outboxes.is_empty() {
+            self.renamed_outboxes.note_table(&format!("{database}.{collection}"));
+        }
         self.events.push(ChangeEvent {
             position: EventPosition::Mongodb(MongodbEventPosition {
                 token,
                 landmark: self.position.landmark.clone(),
             }),
-            commit_time_us: written_ms.map_or(time.epoch_micros(), |millis| millis.saturating_mul(1000)),
+            commit_time_us,
             selection,
             change: match operation {
                 Operation::Insert => self
@@ -204,6 +242,7 @@ impl StreamAssembler {
         operation: &str,
         collection: &str,
         event: &RawDocument,
+        time_us: i64,
     ) -> Result<Option<StreamEnd>, MongodbError> {
         let is_outbox = self.is_outbox(collection);
         if is_outbox && !self.report.report_reset_if_dev(&format!("`{collection}` is gone")) {
@@ -228,6 +267,6 @@ impl StreamAssembler {
             return Ok(None);
         }
         self.position.replaced_outbox = Some(to.clone());
-        Ok(Some(StreamEnd::Failed(MongodbError::Replaced(to))))
+        Ok(Some(StreamEnd::OutboxReplaced(to, time_us)))
     }
 }

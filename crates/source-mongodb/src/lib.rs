@@ -15,6 +15,7 @@ mod error;
 mod json;
 mod oplog;
 mod preflight;
+mod replaced;
 mod rows;
 mod server;
 mod start;
@@ -244,7 +245,8 @@ async fn open_and_read_stream(
 
     let selector = ChangeSelector::for_mongodb(config).with_earlier_patterns(&left_out);
     let mut assembler = StreamAssembler::new(config, selector, position);
-    assembler.past = history;
+    (assembler.past, assembler.read_rows) = (history, log.batches.read_rows.clone());
+    (facts.collections.iter()).for_each(|collection| renamed.note_table(&collection.full_name()));
     assembler.halts_at_replaced_outbox = !is_diverted && !identity.is_temporary_reader();
     renamed.policy = RenamedRowPolicy::new(identity, is_diverted);
     (assembler.report, assembler.renamed_outboxes, assembler.log_end) = (report.clone(), renamed, facts.topology.end);

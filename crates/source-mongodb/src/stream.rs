@@ -22,6 +22,7 @@ use super::change_stream::{ChangeStream, StreamReply, outbox_stages};
 use super::collections::{compare_with_selection, only_database};
 use super::error::{EVENT_TOO_LARGE, HISTORY_LOST};
 use super::oplog::OplogUse;
+use super::replaced::has_no_unread_document;
 use super::server::{MongodbServer, Topology};
 use super::start::ServerFacts;
 
@@ -82,7 +83,10 @@ impl OplogConnection<'_> {
             match self.read_one_stream(stream, &mut assembler, batches, until).await? {
                 None => return Ok(()),
                 Some(StreamEnd::Failed(error)) => return Err(error),
-                Some(StreamEnd::OutboxRenamed) => {}
+                Some(StreamEnd::OutboxReplaced(outbox, _)) if assembler.position.replaced_outbox.is_some() => {
+                    return Err(MongodbError::Replaced(outbox));
+                }
+                Some(StreamEnd::OutboxRenamed | StreamEnd::OutboxReplaced(..)) => {}
             }
             // A checkpoint with the UUID of an unselected collection would look like another server's.
             self.identity
@@ -120,7 +124,7 @@ impl OplogConnection<'_> {
                 _ => error,
             })?;
             assembler.position.server = Arc::clone(&self.identity.borrow());
-            let assembled = assembler.assemble(&reply, batches.batch_bytes_during_backlog())?;
+            let mut assembled = assembler.assemble(&reply, batches.batch_bytes_during_backlog())?;
             // MongoDB 8 skips dropped entries without an error, as long as a stream has not passed any entry.
             if let Some(start) = unproven_start.take_if(|_| assembler.unreached_start.is_none())
                 && !self
@@ -129,6 +133,15 @@ impl OplogConnection<'_> {
                     .await?
             {
                 return Err(MongodbError::RolledOver(start));
+            }
+            if let Some(StreamEnd::OutboxReplaced(outbox, time_us)) = &assembled.end {
+                (assembled.batches.iter()).for_each(|batch| assembler.read_rows.note(&batch.events));
+                if has_no_unread_document(self.server, &self.config.outbox, assembler, outbox, *time_us).await?
+                    && let Some(batch) = assembled.batches.last_mut()
+                {
+                    assembler.position.replaced_outbox = None;
+                    batch.end = assembler.checkpoint();
+                }
             }
             if last.as_ref() != Some(&assembler.position) {
                 for batch in assembled.batches {

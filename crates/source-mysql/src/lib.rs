@@ -138,7 +138,11 @@ impl BinlogReader {
             assembler_options,
         );
         renamed_outboxes.policy = RenamedRowPolicy::new(&self.identity, is_diverted);
+        for table in self.report.selected_tables() {
+            renamed_outboxes.note_table(&sql::ddl::fold_name_case(&table, options.selector.name_case()));
+        }
         (assembler.past, assembler.renamed_outboxes) = (history, renamed_outboxes);
+        assembler.read_rows = log.batches.read_rows.clone();
         // The pipeline reads the binlog again that it reads beside a backfill.
         assembler.reports_moments = comparison.is_active() || is_diverted && !self.identity.is_temporary_reader();
         assembler.outbox_fields = self.config.outbox_fields.clone();

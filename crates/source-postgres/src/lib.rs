@@ -187,7 +187,7 @@ impl SlotReader {
         };
         let mut assembler = PgoutputAssembler::new(&database, selector.with_earlier_patterns(&left_out), position)
             .with_database_facts(facts);
-        assembler.past = history;
+        (assembler.past, assembler.read_rows) = (history, log.batches.read_rows.clone());
         assembler.renamed_row_policy = RenamedRowPolicy::new(&self.identity, is_diverted);
         assembler.mistakes.halts_at_other_case =
             !self.identity.is_temporary_reader() && !is_diverted && recovery != RecoveryOverride::AcceptGap;

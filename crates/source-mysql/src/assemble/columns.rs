@@ -148,11 +148,8 @@ impl BinlogAssembler {
                     let is_outbox = selection(from) == Some(SelectedAs::Outbox);
                     self.renamed_outboxes.note_rename(from, to, is_outbox, is_watched);
                 }
-                Ddl::Create { .. }
-                | Ddl::CreateLike { .. }
-                | Ddl::Alter { .. }
-                | Ddl::Forget { .. }
-                | Ddl::CopyTrigger { .. } => {}
+                Ddl::Create { table, .. } | Ddl::CreateLike { table, .. } => self.renamed_outboxes.note_table(table),
+                Ddl::Alter { .. } | Ddl::Forget { .. } | Ddl::CopyTrigger { .. } => {}
                 Ddl::Drop { .. } | Ddl::DropSchema { .. } => {
                     self.renamed_outboxes
                         .note_dropped_tables(|name| ddl.changes_table(name));
@@ -185,7 +182,13 @@ impl BinlogAssembler {
         let Some(selection) = described.selection else {
             let (reason, count) = self.tables.skip_reason_and_count(described, head.kind, body);
             if !self.renamed_outboxes.is_empty() && head.kind == RowsKind::Write {
-                self.fail_if_renamed_outbox(&Arc::clone(&described.name), group)?;
+                let name = Arc::clone(&described.name);
+                let are_archived = body.is_some_and(|body| self.are_rows_archived(&name, group, head, body));
+                if self.unknown_table.is_some() {
+                    return Ok(None);
+                } else if !are_archived {
+                    self.fail_if_renamed_outbox(&name, group)?;
+                }
             }
             self.held.count_skipped(reason, count);
             return Ok(None);

@@ -50,6 +50,10 @@ impl TransactionEventBuffer {
         self.events.push(event);
     }
 
+    pub(crate) fn events(&self) -> &[ChangeEvent] {
+        &self.events
+    }
+
     /// Counts rows that an earlier session already processed.
     pub(crate) fn add_already_processed_row_count(&mut self, rows: u64) {
         self.processed_earlier += rows;

@@ -10,6 +10,7 @@
 //! - Every boundary between two transactions is a position, whichever tables they changed. So the position advances
 //!   with the binlog even if the outbox is idle.
 
+mod archives;
 mod change;
 mod columns;
 pub(crate) mod event_buffer;
@@ -42,6 +43,7 @@ use tailpost_core::event::ChangeEvent;
 use tailpost_core::position::{BinlogCoordinates, FileMark, History, MysqlBase, MysqlPosition, Position};
 use tailpost_core::skip::SkipCounts;
 use tailpost_gtid::{GtidSet, MariadbGtids};
+use tailpost_source::channel::read_rows::ReadRows;
 use tailpost_source::select::ChangeSelector;
 use tailpost_source::table_coverage::renamed_outboxes::RenamedOutboxes;
 use tailpost_table_access::comparison::Moment;
@@ -94,6 +96,7 @@ pub(crate) struct BinlogAssembler {
     large: Option<Box<LargeRows>>,
     history: SchemaTracker,
     pub(crate) renamed_outboxes: RenamedOutboxes,
+    pub(crate) read_rows: ReadRows,
     notices: TableChangeNotices,
     /// Whether the reader is a pipeline, which compares its outboxes with the binlog.
     pub(crate) reports_moments: bool,
@@ -201,6 +204,7 @@ impl BinlogAssembler {
             unknown_table: None,
             large: None,
             renamed_outboxes: RenamedOutboxes::default(),
+            read_rows: ReadRows::default(),
             notices: TableChangeNotices::default(),
             reports_moments: false,
             outbox_fields: OutboxFields::default(),

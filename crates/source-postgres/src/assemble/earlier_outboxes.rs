@@ -1,7 +1,7 @@
 //! Recognises an outbox that was renamed while the pipeline was not connected.
 //!
 //! The log has no DDL, and the catalog has no old names. So the checkpoint keeps the outboxes' OIDs. Nothing
-//! shows whether another table has taken the old name, so a row always halts the pipeline.
+//! shows whether another table has taken the old name, so each row that is no copy halts the pipeline.
 
 use std::collections::{BTreeSet, HashMap};
 
@@ -48,6 +48,10 @@ impl EarlierOutboxes {
         }
     }
 
+    pub(super) fn was_outbox(&self, id: u32, lsn: Lsn) -> bool {
+        (self.selected_since.get(&id)).is_some_and(|since| since.is_none_or(|since| lsn < since))
+    }
+
     /// Judges an INSERT under a name that is not selected. Returns that name if the row is in an accepted gap.
     ///
     /// # Errors
@@ -58,11 +62,7 @@ impl EarlierOutboxes {
         table: &Table,
         lsn: Lsn,
     ) -> Result<Option<String>, RowInRenamedOutbox> {
-        if !self
-            .selected_since
-            .get(&id)
-            .is_some_and(|since| since.is_none_or(|since| lsn < since))
-        {
+        if !self.was_outbox(id, lsn) {
             return Ok(None);
         }
         let table = format!("{}.{}", table.schema, table.name);

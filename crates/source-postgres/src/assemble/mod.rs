@@ -33,6 +33,7 @@ use tailpost_core::position::{
 };
 use tailpost_core::report::diagnosis;
 use tailpost_core::skip::{SkipCounts, SkipReason};
+use tailpost_source::channel::read_rows::ReadRows;
 use tailpost_source::select::ChangeSelector;
 use tailpost_source::table_coverage::dev_catch_up::DevCatchUp;
 use tailpost_source::table_coverage::renamed_outboxes::{RenamedOutbox, RenamedRowPolicy};
@@ -64,6 +65,7 @@ pub(crate) struct PgoutputAssembler {
     /// For an outbox that is renamed while this stream runs.
     pub(crate) renamed_row_policy: RenamedRowPolicy,
     unreported_outboxes: Vec<RenamedOutbox>,
+    pub(crate) read_rows: ReadRows,
     /// `None` unless the reader is `run --dev`.
     pub(crate) catch_up: Option<DevCatchUp>,
     /// The end of the log at the last look at the catalog; `None` if no rows are compared with the log.
@@ -141,6 +143,7 @@ impl PgoutputAssembler {
             earlier_outboxes: EarlierOutboxes::default(),
             renamed_row_policy: RenamedRowPolicy::default(),
             unreported_outboxes: Vec::new(),
+            read_rows: ReadRows::default(),
             catch_up: None,
             catalog_checked: None,
             moments: Vec::new(),

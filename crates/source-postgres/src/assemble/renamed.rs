@@ -1,14 +1,51 @@
-//! Halts at a row in a renamed outbox, or records that the row is skipped.
+//! Halts at a row in a renamed outbox, or records that the row is skipped. A copy of a delivered row needs neither.
 
 use std::sync::Arc;
 
+use tailpost_core::event::Change;
 use tailpost_core::position::Lsn;
+use tailpost_core::row::Table;
 use tailpost_source::table_coverage::renamed_outboxes::{RenamedOutbox, RenamedRowPolicy, RowInRenamedOutbox};
 
 use super::PgoutputAssembler;
 use crate::pgoutput::relation::RelationName;
+use crate::pgoutput::tuple::TupleError;
 
 impl PgoutputAssembler {
+    /// Returns `None` unless this INSERT copies a delivered row into a former outbox. `read` decodes the row.
+    pub(super) fn find_archived_row(
+        &mut self,
+        relation: u32,
+        lsn: Lsn,
+        read: impl FnOnce(&Arc<Table>) -> Result<Change, TupleError>,
+    ) -> Option<()> {
+        let outboxes = &self.tables.known.outboxes;
+        if !outboxes.contains_key(&relation) && !self.earlier_outboxes.was_outbox(relation, lsn) {
+            return None;
+        }
+        let (table, read_by) = (self.tables.relations.table(relation).ok()?, self.past.reader.as_mut()?);
+        let name = RelationName::from_table(table).to_string();
+        let stored = read_by
+            .outboxes
+            .renamed_outboxes
+            .get(&name)
+            .filter(|old| !old.is_empty());
+        let old_name = outboxes.get(&relation).map(ToString::to_string).or(stored.cloned());
+        // After a plain rename, each row is a new event.
+        outboxes
+            .iter()
+            .find(|(id, outbox)| **id > relation && old_name.as_ref().is_none_or(|old| *old == outbox.to_string()))?;
+        let (change, time_us) = (read(table).ok()?, self.unit.as_ref()?.commit_time_us);
+        let (table, row) = change.inserted_row()?;
+        let is_copy = self
+            .read_rows
+            .is_archived(old_name.as_deref(), table, row, time_us, &self.events);
+        if let (true, None, Some(old_name)) = (is_copy, stored, old_name) {
+            Arc::make_mut(read_by).outboxes.renamed_outboxes.insert(name, old_name);
+        }
+        is_copy.then_some(())
+    }
+
     /// Judges an INSERT under a name that the pipeline does not select.
     ///
     /// # Errors

@@ -125,7 +125,7 @@ impl PgoutputAssembler {
                 let reason = self
                     .selector
                     .skip_reason_for_unselected_table(|| (&table.schema, &table.name), operation);
-                if operation == Operation::Insert {
+                if operation == Operation::Insert && self.find_archived_row(relation, lsn, read).is_none() {
                     self.fail_if_renamed_outbox(relation, lsn)?;
                 }
                 return Ok(RowOutcome::Skip(reason));

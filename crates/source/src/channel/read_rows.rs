@@ -7,8 +7,8 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use tailpost_config::OutboxFields;
 use tailpost_config::pipeline::find_column;
+use tailpost_config::{MongodbSourceConfig, OutboxFields};
 use tailpost_core::event::ChangeEvent;
 use tailpost_core::position::{EventPosition, RecentOutboxes, RecentRow, RecentRows, TransactionId};
 use tailpost_core::row::{CellValue, ColumnKind, NameCase, Row, Table};
@@ -49,6 +49,13 @@ pub struct RowColumns {
     number: Option<usize>,
     time: Option<usize>,
     time_form: TimeFormat,
+    /// MongoDB's key, which dates a document without a time if it is an ObjectId.
+    object_id: Option<usize>,
+}
+
+fn time_of_object_id(hex: &[u8]) -> Option<i64> {
+    let seconds = str::from_utf8(hex).ok().filter(|hex| hex.len() == 24)?.get(..8)?;
+    Some(i64::from(u32::from_str_radix(seconds, 16).ok()?) * SECOND_US)
 }
 
 fn checksum(columns: &[usize], values: &[CellValue]) -> u32 {
@@ -71,6 +78,10 @@ impl RowColumns {
         let is_number = |at: &usize| key.len() == 1 && table.columns[*at].kind == ColumnKind::Integer;
         Self {
             number: key.first().copied().filter(is_number),
+            object_id: key
+                .first()
+                .copied()
+                .filter(|at| table.columns[*at].name == MongodbSourceConfig::KEY),
             key,
             content,
             time,
@@ -85,11 +96,12 @@ impl RowColumns {
 
     pub fn describe(&self, values: &[CellValue], commit_time_us: i64) -> RecentRow {
         let cell = |at: Option<usize>| values.get(at?)?.bytes();
+        let time = cell(self.time).and_then(|text| self.time_form.parse_epoch_micros(text));
         RecentRow {
             key: checksum(&self.key, values),
             content: checksum(&self.content, values),
             number: cell(self.number).and_then(|text| str::from_utf8(text).ok()?.parse().ok()),
-            time: cell(self.time).and_then(|text| self.time_form.parse_epoch_micros(text)),
+            time: time.or_else(|| time_of_object_id(cell(self.object_id)?)),
             commit: commit_time_us,
         }
     }

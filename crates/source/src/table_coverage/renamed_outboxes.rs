@@ -1,10 +1,11 @@
 //! Decides about a row in a table that was an outbox, and has a name that the pipeline does not select. Does no I/O.
 //!
-//! A rename alone is harmless, because it is the usual way to retire a table. Only a later INSERT halts the pipeline.
+//! A rename alone is harmless, because it is the usual way to retire a table. Only a later INSERT halts the pipeline, unless it
+//! archives a row of the table that has taken the old name.
 //!
 //! PostgreSQL's log has no DDL, so its source follows the tables by their OIDs instead of [`RenamedOutboxes`].
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use tailpost_core::position::ReaderIdentity;
@@ -79,6 +80,8 @@ impl RenamedRowPolicy {
 pub struct RenamedOutboxes {
     /// The old names, by the new ones.
     old_names: BTreeMap<String, String>,
+    /// The old names that no table has taken.
+    vacant: BTreeSet<String>,
     pub policy: RenamedRowPolicy,
     /// Whether `--accept-gap` is still unused. It then releases the first table that would halt the pipeline.
     may_release: bool,
@@ -97,6 +100,7 @@ impl RenamedOutboxes {
         let has_flag = start.accept_gap_applies_to_former_outboxes(has_gap);
         let mut renamed = Self {
             old_names: outboxes.renamed_outboxes.clone(),
+            vacant: outboxes.renamed_outboxes.values().cloned().collect(),
             may_release: has_flag,
             ..Self::default()
         };
@@ -127,6 +131,8 @@ impl RenamedOutboxes {
         let old_name = self.old_names.remove(from);
         let old_name = is_outbox.then(|| from.to_owned()).or(old_name);
         self.old_names.remove(to);
+        self.vacant.extend(is_outbox.then(|| from.to_owned()));
+        self.note_table(to);
         let Some(old_name) = old_name.filter(|_| is_watched) else {
             return false;
         };
@@ -140,6 +146,17 @@ impl RenamedOutboxes {
 
     pub fn note_dropped_tables(&mut self, is_dropped: impl Fn(&str) -> bool) {
         self.old_names.retain(|name, _| !is_dropped(name));
+    }
+
+    /// Call this for each outbox that exists at the start, and for each that is created later.
+    pub fn note_table(&mut self, table: &str) {
+        self.vacant.remove(table);
+    }
+
+    /// The outbox whose rows this table may archive. `None` after a plain rename, when each row is a new event.
+    pub fn archived_outbox(&self, table: &str) -> Option<&str> {
+        let old_name = self.old_names.get(table)?;
+        (self.policy == RenamedRowPolicy::Halt && !self.vacant.contains(old_name)).then_some(old_name)
     }
 
     /// Judges an INSERT into a table that the pipeline does not select, and records a skipped row in `read_by`.
@@ -244,6 +261,19 @@ mod tests {
             let judged = after(steps).judge_insert("moved", true, 0, &mut None);
             assert_eq!(judged.is_err(), halts, "{steps}");
         }
+    }
+
+    #[test]
+    fn a_former_outbox_is_an_archive_only_while_another_table_has_its_name() {
+        assert_eq!(after("outbox>moved").archived_outbox("moved"), None);
+        assert_eq!(
+            after("outbox>moved copy>outbox").archived_outbox("moved"),
+            Some("outbox")
+        );
+        assert_eq!(
+            after("outbox>old copy>outbox outbox>moved").archived_outbox("moved"),
+            None
+        );
     }
 
     #[test]
