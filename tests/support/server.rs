@@ -165,6 +165,13 @@ impl OwnServer {
         server
     }
 
+    /// The directory of this server's programs.
+    pub fn programs(&self) -> String {
+        String::from_utf8_lossy(&self.tool(&["bin", &self.name]).stdout)
+            .trim()
+            .to_owned()
+    }
+
     /// The value of one of the variables that describe this server.
     pub fn variable(&self, name: &str) -> String {
         let value = self.addresses.get(name);

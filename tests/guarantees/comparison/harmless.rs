@@ -201,3 +201,20 @@ fn a_late_commit_behind_a_large_backlog_makes_the_log_be_read_again() {
     eventually(DEADLINE, "all events", || first_copies(&bed).len() == 450);
     assert_arrived_in_order(&bed, [1, 2].into_iter().chain(4..=450).chain([3]));
 }
+
+#[test]
+#[ignore = "make test-all"]
+fn an_update_or_delete_through_a_hidden_view_is_no_sign_of_missed_events() {
+    let (bed, _server) = own_bed(Db::Mysql, Shape::Neither);
+    bed.admin().run(
+        "CREATE TABLE orders (n int); INSERT INTO orders VALUES (1); CREATE VIEW open_orders AS SELECT * FROM orders",
+    );
+    kept_rows::grant_on_mysql(&bed, "SELECT ON *.*");
+    bed.admin().run("ALTER TABLE events ENGINE = BLACKHOLE");
+    let mut relay = relay_after_two_events(&bed, "");
+    bed.admin()
+        .run("SET SESSION binlog_format = STATEMENT; UPDATE open_orders SET n = 2; DELETE FROM open_orders");
+    write(&bed, 3..=3);
+    relay.run_once();
+    assert_arrived_in_order(&bed, 1..=3);
+}

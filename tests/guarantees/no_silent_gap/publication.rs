@@ -1,8 +1,12 @@
 //! A publication that is changed and put back leaves no trace in the log. An outbox is then compared, and a captured table
 //! gets a warning.
 
-use super::{as_admin, assert_arrived, for_table, insert, make_table, with_publication};
+use std::process::Command;
+
+use super::{as_admin, assert_arrived, for_table, insert, make_table, run_once_with, with_publication};
 use crate::support::beds::any::ordinary_tables;
+use crate::support::relay::Relay;
+use crate::support::server::OwnServer;
 use crate::support::{Bed, DEADLINE, Db, EditText, eventually};
 
 const RISK: &str = "so events may be missing";
@@ -95,5 +99,105 @@ fn a_recreated_captured_table_warns_unless_it_joined_the_publication_in_the_same
         );
         relay.run_once();
         assert_eq!(relay.count_log(RISK), warnings, "{old}");
+    }
+}
+
+const PUBLISH: &str = "CREATE PUBLICATION <publication> FOR TABLE outbox WITH (publish = 'insert')";
+
+fn insert_and_delete(bed: &Bed, number: u64) {
+    insert(bed, number);
+    bed.app().run(&format!("DELETE FROM outbox WHERE id = {number}"));
+}
+
+#[test]
+fn a_migration_that_lets_no_row_escape_raises_no_alert_for_an_outbox_without_rows() {
+    let bed = Bed::new(Db::Postgres);
+    make_table(&bed);
+    bed.app().run("CREATE TABLE fresh (LIKE outbox INCLUDING ALL)");
+    as_admin(&bed, &format!("{PUBLISH}; GRANT SELECT ON outbox, fresh TO PUBLIC"));
+    let mut relay = bed.relay(&for_table());
+    relay.run_once();
+    for (number, migration) in (1..).zip([
+        format!("DROP PUBLICATION <publication>; {PUBLISH}").as_str(),
+        "DROP TABLE outbox; ALTER TABLE fresh RENAME TO outbox; ALTER PUBLICATION <publication> ADD TABLE outbox",
+        "DROP PUBLICATION <publication>; CREATE PUBLICATION <publication> FOR ALL TABLES WITH (publish = 'insert')",
+    ]) {
+        as_admin(&bed, migration);
+        insert_and_delete(&bed, number);
+        relay.run_once();
+    }
+    assert_arrived(&bed, 1..=3);
+}
+
+/// A stopped pipeline that has sent the event 1.
+fn relay_on(server: &OwnServer) -> (Bed, Relay) {
+    let bed = Bed::on(Db::Postgres, server);
+    make_table(&bed);
+    as_admin(&bed, &format!("{PUBLISH}; GRANT SELECT ON outbox TO PUBLIC"));
+    let mut relay = bed.relay(&for_table());
+    relay.run_once();
+    insert(&bed, 1);
+    relay.run_once();
+    (bed, relay)
+}
+
+#[test]
+#[ignore = "make test-all"]
+fn postgres_18_halts_after_a_time_without_the_publication_only_if_a_row_is_missed() {
+    let server = OwnServer::start("pg18", &[]);
+    let (bed, mut relay) = relay_on(&server);
+    as_admin(&bed, "CREATE TABLE orders (id int)");
+    relay.start_ready();
+    as_admin(&bed, "DROP PUBLICATION <publication>");
+    relay.wait_not_captured(&["does not exist"]);
+    as_admin(&bed, "INSERT INTO orders VALUES (1)");
+    as_admin(&bed, PUBLISH);
+    insert(&bed, 2);
+    relay.wait_published(1);
+    relay.wait_ready();
+    relay.stop();
+
+    as_admin(&bed, "DROP PUBLICATION <publication>");
+    insert(&bed, 3);
+    as_admin(&bed, PUBLISH);
+    insert(&bed, 4);
+    relay.checked(0, &["looks for rows that the log lacks"]);
+    relay.start();
+    relay.wait_halted(&["the log lacks 1 row"]);
+    assert_arrived(&bed, 1..=2);
+    run_once_with(&mut relay, "--refill");
+    assert_arrived(&bed, 1..=4);
+}
+
+#[test]
+#[ignore = "make test-all"]
+fn one_refill_saves_the_events_around_a_restored_dump() {
+    for kind in ["pg15", "pg18"] {
+        let server = OwnServer::start(kind, &[]);
+        let (bed, mut relay) = relay_on(&server);
+        let url = server.addresses().in_database(&bed.name).admin_url;
+        let dump = relay.state_dir().join("dump");
+        let run = |program: &str, arguments: &[&str]| {
+            let mut command = Command::new(format!("{}/{program}", server.programs()));
+            let output = command.args(["--dbname", &url]).args(arguments).arg(&dump).output();
+            assert!(output.as_ref().unwrap().status.success(), "{output:?}");
+        };
+        insert(&bed, 2);
+        run("pg_dump", &["--format=custom", "--file"]);
+        // Only the log has this event.
+        insert(&bed, 3);
+        run("pg_restore", &["--clean"]);
+        insert(&bed, 4);
+        // PostgreSQL 18 reads on, so its pipeline halts only if the restored table has a row that the log lacks.
+        let ended = relay.command(&["run", "--once", "--http", "off"], &[]);
+        insert(&bed, 5);
+        if kind == "pg15" || ended.code != 0 {
+            let first_flag = ended.stderr.split("start once with ").nth(1);
+            assert!(first_flag.is_some_and(|rest| rest.starts_with("--refill")), "{ended:?}");
+            run_once_with(&mut relay, "--refill");
+        }
+        insert(&bed, 6);
+        relay.run_once();
+        assert_arrived(&bed, 1..=6);
     }
 }

@@ -108,7 +108,8 @@ fn the_suggested_fix_for_a_changed_or_dropped_publication_loses_only_events_writ
 }
 
 fn loses_its_publication(pipeline: &str) {
-    let bed = Bed::new(Db::Postgres);
+    let server = OwnServer::start("pg15", &[]);
+    let bed = Bed::on(Db::Postgres, &server);
     make_table(&bed);
     // Only its owner can add a table to a publication.
     let Bed::Postgres(postgres) = &bed else { unreachable!() };
@@ -129,20 +130,10 @@ fn loses_its_publication(pipeline: &str) {
     as_admin(&bed, "DROP PUBLICATION <publication>");
     insert(&bed, 3);
     let line = assert_halts(&mut relay, &["does not exist"]);
-    ManagedAdmin::after_setup(postgres).run(&remedy::between(&line, "dropped, run ", ", note").unwrap());
-    let noted = postgres
-        .admin()
-        .query_one("SELECT quote_literal(pg_current_wal_lsn())", &[]);
+    ManagedAdmin::after_setup(postgres).run(&remedy::between(&line, "dropped, run ", ", and start").unwrap());
     insert(&bed, 4);
-    relay.checked(1, &["did not exist yet"]);
-    relay.start();
-    relay.wait_halted(&["has joined publication", "--accept-gap"]);
-    relay.start_with(&["--accept-gap"]);
-    let line = relay.wait_halted(&["did not exist yet", "--accept-gap"]);
-    let advance = remedy::between(&line, "Otherwise run ", ", or better").unwrap();
-    as_admin(&bed, &advance.edit("pg_current_wal_lsn()", noted.unwrap().get(0)));
-    let number = remedy::between(&line, " --accept-gap=", " ").map(|number| format!("={number}"));
-    run_once_with(&mut relay, &format!("--accept-gap{}", number.unwrap_or_default()));
+    assert_halts(&mut relay, &["did not exist yet", "--accept-gap"]);
+    run_once_with(&mut relay, "--accept-gap");
     assert_arrived(&bed, [1, 2, 4]);
 }
 

@@ -123,3 +123,55 @@ fn an_archived_or_replaced_outbox_halts_only_at_a_late_row(db: Db) {
     relay.run_once();
     assert_eq!(bed.values(5), ["1", "2", "3", "4", "5"]);
 }
+
+/// Moves the outbox's rows into `moved`.
+fn purge(bed: &Bed) {
+    match bed.admin() {
+        App::Mongodb(mut admin) => {
+            admin.run(doc! {"aggregate": "outbox", "pipeline": [{"$merge": "moved"}], "cursor": {}});
+            admin.run(doc! {"delete": "outbox", "deletes": [{"q": {}, "limit": 0}]});
+        }
+        mut admin => admin.run("INSERT INTO moved SELECT * FROM outbox; DELETE FROM outbox"),
+    }
+}
+
+over_each!(delivered_rows_that_are_moved_into_a_former_outbox_stop_nothing:
+    postgres, mysql, #[ignore] mariadb, mongodb);
+fn delivered_rows_that_are_moved_into_a_former_outbox_stop_nothing(db: Db) {
+    let bed = Bed::new(db);
+    if let Bed::Mysql(bed) = &bed {
+        bed.run(&format!("DROP TABLE outbox; {TABLE}"));
+    }
+    let mut relay = started(&bed);
+    rename(&bed, "outbox", "moved");
+    create_outbox(&bed, "moved");
+    match db {
+        Db::Postgres => bed.app().run("SELECT setval(pg_get_serial_sequence(name, 'seq'), first) FROM (VALUES ('outbox', 1), ('moved', 100)) AS counters (name, first)"),
+        Db::Mysql | Db::Mariadb => bed.admin().run("ALTER TABLE outbox AUTO_INCREMENT = 2"),
+        Db::Mongodb => {}
+    }
+    (2..=3).for_each(|number| write(&bed, "outbox", number));
+    relay.wait_published(3);
+    purge(&bed);
+    (4..=10).for_each(|number| write(&bed, "outbox", number));
+    relay.wait_published(10);
+    relay.stop();
+    write(&bed, "outbox", 11);
+    purge(&bed);
+    relay.run_once();
+    assert_eq!(
+        bed.values(11),
+        Vec::from_iter((1..=11).map(|number| number.to_string()))
+    );
+    let skipped = relay
+        .position()
+        .unwrap()
+        .reader_identity()
+        .unwrap()
+        .outboxes
+        .skipped_until_us
+        .clone();
+    assert!(skipped.is_empty(), "{skipped:?}");
+    write(&bed, "moved", 12);
+    assert!(relay.fails().contains(HALT));
+}

@@ -321,6 +321,37 @@ fn a_dropped_outbox_or_database_is_reported_and_the_next_inserts_arrive() {
 }
 
 #[test]
+fn a_purge_by_out_stops_nothing_also_while_the_pipeline_is_stopped() {
+    let bed = MongodbBed::new();
+    let keep_from = |number: i32| {
+        let stages = [doc! {"$match": {"payload": {"$gte": number}}}, doc! {"$out": "outbox"}];
+        bed.admin()
+            .run(doc! {"aggregate": "outbox", "pipeline": stages.to_vec(), "cursor": {}});
+    };
+    let mut relay = bed.relay(PIPELINE);
+    relay.start_ready();
+    write(&bed, 1..=3);
+    keep_from(2);
+    write(&bed, 4..=4);
+    relay.wait_published(4);
+    assert_eq!(
+        relay.count_log("WARN") - relay.count_log("this is a first start"),
+        0,
+        "{}",
+        relay.log()
+    );
+    relay.stop();
+    write(&bed, 5..=5);
+    keep_from(4);
+    write(&bed, 6..=7);
+    relay.run_once();
+    keep_from(8);
+    write(&bed, 8..=8);
+    relay.run_once();
+    assert_eq!(bed.values(8), ["1", "2", "3", "4", "5", "6", "7", "8"]);
+}
+
+#[test]
 fn a_collection_that_is_renamed_to_the_outbox_halts() {
     let bed = MongodbBed::new();
     let mut relay = bed.relay(PIPELINE);

@@ -461,8 +461,8 @@ fn a_row_written_while_the_publication_was_missing_halts_in_any_server_locale() 
     for kind in ["pg18", "pg17"] {
         let server = OwnServer::start(kind, &[("OPTS", "-c lc_messages=de_DE.UTF-8")]);
         let bed = TestBed::on(server.addresses(), &variable("TAILPOST_TEST_KAFKA"));
-        bed.run("CREATE TABLE o (payload TEXT)");
-        let mut relay = bed.outboxes("public.o");
+        bed.run("CREATE TABLE o (payload TEXT PRIMARY KEY)");
+        let mut relay = bed.ordinary("public.o");
         relay.start_ready();
         relay.stop();
         for statement in [
@@ -473,8 +473,6 @@ fn a_row_written_while_the_publication_was_missing_halts_in_any_server_locale() 
             bed.admin().batch_execute(&bed.fill(statement)).unwrap();
         }
         relay.start();
-        relay.wait_halted(&["has joined publication"]);
-        relay.start_with(&["--accept-gap"]);
         relay.wait_halted(&["did not exist yet", "Publikation"]);
         bed.admin().batch_execute("ALTER ROLE repl NOREPLICATION").unwrap();
         relay.checked(1, &[r#"ALTER ROLE "repl" REPLICATION"#]);
