@@ -121,6 +121,14 @@ impl Comparison {
         let listing = match answer {
             Ok(Answer::Listing(listing)) => Some(listing),
             Ok(_) => None,
+            // MariaDB cannot describe a table with an exclusive lock. Only evidence must wait for that lock.
+            Err(error) if error.is_lock_timeout() => {
+                if !self.unjudged.is_empty() {
+                    return Ok(());
+                }
+                self.schedule.listing_failures = MAX_FAILURES;
+                None
+            }
             Err(error) => {
                 self.schedule.listing_failures = self.schedule.listing_failures.saturating_add(1);
                 if self.schedule.listing_failures < MAX_FAILURES {
