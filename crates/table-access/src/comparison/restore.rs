@@ -87,7 +87,10 @@ impl Comparison {
                     && comeback.loads.is_empty()
                     && comeback.old_rows != OldRows::Halt
             });
-            let Some(comeback) = kept.as_mut().filter(|_| age != RowAge::New) else {
+            // Only a bulk load makes a row look old that has neither a time nor an integer key.
+            let may_be_old =
+                |comeback: &&mut Comeback| age != RowAge::New && (age != RowAge::Unknown || comeback.is_loading);
+            let Some(comeback) = kept.as_mut().filter(may_be_old) else {
                 kept.iter_mut().for_each(|comeback| comeback.has_new_rows = true);
                 self.read_rows.note(std::slice::from_ref(event));
                 continue;
