@@ -25,19 +25,19 @@ scenario!(the_collection_and_then_the_database_are_dropped: #[ignore] mongodb; C
     Admin("{dropDatabase: 1}"),
 ] => UnreadyMeanwhile);
 
-scenario!(a_purge_by_out: #[ignore] mongodb; COLLECTION; [
+scenario!(a_purge_by_out: mongodb; COLLECTION; [
     Sql("{aggregate: outbox, pipeline: [{$match: {payload.n: {$gt: 2}}}, {$out: outbox}], cursor: {}}"),
     Stop,
     Start,
 ]);
 
-scenario!(renamed_to_an_archive_that_the_purge_fills: #[ignore] mongodb; COLLECTION; [
+scenario!(renamed_to_an_archive_that_the_purge_fills: mongodb; COLLECTION; [
     Admin("{renameCollection: <name>.outbox, to: <name>.outbox_archive}; {create: outbox}"),
     Sql("{aggregate: outbox, pipeline: [{$merge: outbox_archive}], cursor: {}}"),
     Sql(DELETE_ALL),
 ] => UnreadyMeanwhile);
 
-scenario!(migrate_mongo_copies_and_swaps: #[ignore] mongodb; COLLECTION; [
+scenario!(migrate_mongo_copies_and_swaps: mongodb; COLLECTION; [
     Admin("{aggregate: outbox, pipeline: [{$set: {version: 2}}, {$out: outbox_v2}], cursor: {}};
            {createIndexes: outbox_v2, indexes: [{name: by_time, key: {created_at: 1}}]};
            {renameCollection: <name>.outbox_v2, to: <name>.outbox, dropTarget: true}"),
@@ -52,7 +52,7 @@ scenario!(spring_data_saves_and_a_purge_merges_into_an_archive: #[ignore] mongod
     Sql(DELETE_ALL),
 ]);
 
-scenario!(converted_to_a_capped_collection: #[ignore] mongodb; COLLECTION; [
+scenario!(converted_to_a_capped_collection: mongodb; COLLECTION; [
     Admin("{convertToCapped: outbox, size: 1000000}"),
     Stop,
     Start,

@@ -40,7 +40,7 @@ scenario!(a_filled_outbox_is_partitioned_and_merged_again: #[ignore] mysql, #[ig
     Sql("ALTER TABLE outbox REMOVE PARTITIONING"),
 ]);
 
-scenario!(renamed_to_an_archive_that_the_purge_fills: #[ignore] mysql, #[ignore] mariadb; COUNTER; [
+scenario!(renamed_to_an_archive_that_the_purge_fills: mysql, mariadb; COUNTER; [
     Sql("CREATE TABLE fresh LIKE outbox; ALTER TABLE fresh AUTO_INCREMENT = 100;
          RENAME TABLE outbox TO outbox_archive, fresh TO outbox"),
     Comparison,
@@ -162,7 +162,7 @@ scenario!(an_unrelated_trigger_and_view_with_kept_rows: #[ignore] mysql, #[ignor
 scenario!(an_unrelated_trigger_with_rows_deleted_at_once: #[ignore] mysql, #[ignore] mariadb; COUNTER.deleted_at_once();
     [UNRELATED_TRIGGER]);
 
-scenario!(an_unrelated_view_with_rows_deleted_at_once: #[ignore] mysql, #[ignore] mariadb; COUNTER.deleted_at_once(); [UNRELATED_VIEW]);
+scenario!(an_unrelated_view_with_rows_deleted_at_once: mysql, mariadb; COUNTER.deleted_at_once(); [UNRELATED_VIEW]);
 
 // Writers and their keys.
 

@@ -79,7 +79,7 @@ scenario!(a_dump_an_archive_copy_and_other_tables_named_outbox: #[ignore] postgr
     Sql("CREATE TEMP TABLE outbox AS SELECT * FROM public.outbox; DROP TABLE pg_temp.outbox"),
 ]);
 
-scenario!(a_dump_is_restored_with_clean_under_writes: #[ignore] postgres; UUID; [Call(restore_under_writes)] => HaltUntilRefill);
+scenario!(a_dump_is_restored_with_clean_under_writes: postgres; UUID; [Call(restore_under_writes)] => HaltUntilRefill);
 
 scenario!(switchover_with_a_serial_id: #[ignore] postgres; SERIAL; SWITCHOVER => UnreadyMeanwhile);
 

@@ -25,16 +25,16 @@ scenario!(the_publication_is_set_and_the_setup_runs_again: postgres; UUID; [
 
 scenario!(recreated_in_one_transaction_with_kept_rows: #[ignore] postgres; UUID; [RECREATE]);
 
-scenario!(recreated_in_one_transaction_with_debeziums_table: #[ignore] postgres; DEBEZIUM; [RECREATE]);
+scenario!(recreated_in_one_transaction_with_debeziums_table: postgres; DEBEZIUM; [RECREATE]);
 
 // The catalog does not show which transaction has dropped the table from the publication. Without rows, nothing else can.
-scenario!(table_dropped_and_added_with_rows_deleted_at_once: #[ignore] postgres; SERIAL.deleted_at_once(); [
+scenario!(table_dropped_and_added_with_rows_deleted_at_once: postgres; SERIAL.deleted_at_once(); [
     DROP_AND_ADD,
 ] => AlertUntilAccepted);
 
 scenario!(table_dropped_and_added_with_the_applications_ids: postgres; APPLICATION_IDS; [DROP_AND_ADD]);
 
-scenario!(table_dropped_and_added_after_a_purge: #[ignore] postgres; SERIAL; [
+scenario!(table_dropped_and_added_after_a_purge: postgres; SERIAL; [
     Pause,
     Sql("DELETE FROM outbox"),
     DROP_AND_ADD,
@@ -42,9 +42,9 @@ scenario!(table_dropped_and_added_after_a_purge: #[ignore] postgres; SERIAL; [
     Resume,
 ] => AlertUntilAccepted);
 
-scenario!(recreated_outside_a_transaction_with_kept_rows: #[ignore] postgres; SERIAL; [RECREATE_WITHOUT_TRANSACTION] => UnreadyMeanwhile);
+scenario!(recreated_outside_a_transaction_with_kept_rows: postgres; SERIAL; [RECREATE_WITHOUT_TRANSACTION] => UnreadyMeanwhile);
 
-scenario!(recreated_outside_a_transaction_with_debeziums_table: #[ignore] postgres; DEBEZIUM; [
+scenario!(recreated_outside_a_transaction_with_debeziums_table: postgres; DEBEZIUM; [
     RECREATE_WITHOUT_TRANSACTION,
 ] => AlertUntilAccepted);
 

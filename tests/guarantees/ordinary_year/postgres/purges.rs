@@ -49,7 +49,7 @@ scenario!(truncate_and_put_the_recent_rows_back: #[ignore] postgres; SERIAL; [
          TRUNCATE outbox; INSERT INTO outbox SELECT * FROM recent; COMMIT"),
 ] => Duplicates);
 
-scenario!(renamed_to_an_archive_that_the_purge_fills: #[ignore] postgres; SERIAL; [
+scenario!(renamed_to_an_archive_that_the_purge_fills: postgres; SERIAL; [
     Sql("BEGIN; ALTER TABLE outbox RENAME TO outbox_archive; CREATE TABLE outbox (LIKE outbox_archive INCLUDING ALL);
          GRANT SELECT ON outbox TO <name>; ALTER PUBLICATION <publication> ADD TABLE outbox; COMMIT"),
     Comparison,

@@ -51,7 +51,7 @@ scenario!(conflicts_do_nothing_and_payloads_are_edited: #[ignore] postgres; SERI
     Sql("UPDATE outbox SET payload = '{}'"),
 ]);
 
-scenario!(an_import_copies_30000_rows: #[ignore] postgres; SERIAL; [Call(copy_30000_rows)]);
+scenario!(an_import_copies_30000_rows: postgres; SERIAL; [Call(copy_30000_rows)]);
 
 scenario!(an_event_is_too_large_for_kafka: #[ignore] postgres; SERIAL; [
     Sql("INSERT INTO outbox (<fields>) SELECT 'Order', 'odd', 'Placed', json_agg(md5(n::text)) FROM generate_series(1, 45000) n"),
