@@ -648,6 +648,12 @@ impl<C> Drop for Dispatcher<C> {
     }
 }
 
+/// For each record, the answer that its topic is missing.
+fn missing_topic_answers(job: &DeliveryJob) -> impl Iterator<Item = PassingAnswer> {
+    job.records()
+        .map(|record| PassingAnswer::NoTopic(Arc::clone(&record.topic)))
+}
+
 #[cfg(test)]
 mod tests {
     use std::future::pending;
@@ -671,10 +677,4 @@ mod tests {
         let step = timeout(Duration::from_secs(60), dispatcher.run_dispatch_iteration(&mut given)).await;
         assert!(step.is_err(), "it came by for nothing");
     }
-}
-
-/// For each record, the answer that its topic is missing.
-fn missing_topic_answers(job: &DeliveryJob) -> impl Iterator<Item = PassingAnswer> {
-    job.records()
-        .map(|record| PassingAnswer::NoTopic(Arc::clone(&record.topic)))
 }

@@ -475,7 +475,7 @@ impl StreamOpener<'_> {
         let risk = coverage.missed_rows_warning(before, admission.selected.as_ref());
         if let Some(old_rows) = old_rows {
             let adding = publication::add_tables_needing_no_copy(control, &coverage, &old_rows);
-            if self.run_publication_change_report_if_slow(adding, replication).await? {
+            if Box::pin(self.run_publication_change_report_if_slow(adding, replication)).await? {
                 coverage = PublicationCoverage::read(control, self.config, self.selector).await?;
             }
         }

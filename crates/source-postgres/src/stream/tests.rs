@@ -1,7 +1,7 @@
 //! Tests how the stream handles anything that a server, or an impostor, can do on the socket. The test acts as the
 //! server, so it controls every byte. Streams of real servers are tested elsewhere.
 
-use bytes::{BufMut, BytesMut};
+use bytes::BufMut;
 use tailpost_clients::postgres::PostgresClientError;
 use tailpost_clients::postgres::backend::BackendConnection;
 use tailpost_clients::transport::Transport;
@@ -59,12 +59,8 @@ fn start(room: usize) -> Peer {
         landmark: None,
     };
     let selector = ChangeSelector::from_patterns(vec![PrefixPattern::parse("outbox").unwrap()], vec![], vec![]);
-    let started = BackendConnection {
-        transport: Transport::Tcp(client),
-        buffer: BytesMut::new(),
-        pid: 42,
-        is_pooled: false,
-    };
+    let mut started = BackendConnection::new(Transport::Tcp(client));
+    started.pid = 42;
     let (sender, batches) = mpsc::channel(room);
     let (confirmed_sender, confirmed) = watch::channel(None);
     let (observed, observed_receiver) = watch::channel(PostgresObservation::default());

@@ -160,7 +160,8 @@ async fn answer(
             .await
             .map(Answer::Keys),
     };
-    *kept = Some(connection).filter(|_| answer.as_ref().err().is_none_or(SourceError::is_lock_timeout));
+    let is_usable = answer.as_ref().err().is_none_or(SourceError::is_lock_timeout);
+    *kept = is_usable.then_some(connection);
     answer
 }
 
