@@ -67,7 +67,9 @@ fn wait_for_statements(bed: &Bed, text: &str, count: u64) {
 }
 
 fn assert_undisturbed(relay: &Relay) {
-    let is_expected = |line: &str| line.contains("this is a first start") || line.contains("binlog as a statement");
+    // The first two come from the first start, which is before any lock.
+    let expected = ["this is a first start", "has no checkpoint", "binlog as a statement"];
+    let is_expected = |line: &str| expected.iter().any(|text| line.contains(text));
     assert_eq!(
         relay.count_lines(|line| line.contains("WARN") && !is_expected(line)),
         0,

@@ -11,9 +11,19 @@ const MAY_BE_MISSING: &str = "may be missing, and tailpost sees no row";
 
 #[test]
 fn an_outbox_whose_rows_are_deleted_at_once_goes_on_with_an_alert_that_lasts_until_the_gap_is_accepted() {
-    for shape in [Shape::Counter, Shape::Neither] {
+    // An old row that is left over does not show that the application keeps its rows.
+    for (shape, deleted) in [
+        (Shape::Counter, "payload <> '1'"),
+        (Shape::Counter, "TRUE"),
+        (Shape::Neither, "TRUE"),
+    ] {
         let bed = with_table(Bed::new(Db::Postgres), shape);
-        let write_and_delete = |number| format!("{}; DELETE FROM events", inserts("events", number..=number));
+        let write_and_delete = |number| {
+            format!(
+                "{}; DELETE FROM events WHERE {deleted}",
+                inserts("events", number..=number)
+            )
+        };
         let mut relay = relay_after_two_events(&bed, "");
         relay.start_ready();
         bed.run_outside_the_log("events", &write_and_delete(3));

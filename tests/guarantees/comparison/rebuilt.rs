@@ -69,6 +69,9 @@ fn rows_that_a_rebuilt_outbox_gets_before_it_is_published_halt_before_the_next_e
             arrived.sort_unstable();
         }
         assert_eq!(arrived, [1, 2, 3, 4], "{rebuild:?}");
+        // The key ends on its newest event, although the refill has sent that row before the log.
+        let mut reader = bed.committed_reader(&["events"]);
+        assert_eq!(reader.all().last().unwrap().value_text(), Some("4"), "{rebuild:?}");
     }
 }
 

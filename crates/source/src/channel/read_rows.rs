@@ -26,13 +26,18 @@ const SECOND_US: i64 = 1_000_000;
 /// A column with whole seconds dates a new row less than this time before its commit.
 const ROUNDING_US: i64 = 2 * SECOND_US;
 
+/// A row that only its time shows to be old counts as archived at this age. A slow clock or a long transaction gives less.
+const MIN_ARCHIVED_AGE_US: i64 = 600 * SECOND_US;
+
 /// How a row compares with the rows that an outbox has had.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RowAge {
     /// The log has brought this same row.
     Copy,
-    /// Its time is that of the rows which are no longer remembered, and its key does not contradict that.
+    /// Its time is that of the rows which are no longer remembered. That alone proves nothing, because a new event can be backdated.
     EarlierTime,
+    /// Both its integer key and its time are those of the rows which are no longer remembered.
+    LowerKeyAndTime,
     /// It has no time, and its integer key is that of the rows which are no longer remembered.
     LowerKey,
     /// It is not remembered, and has neither a time nor an integer key.
@@ -133,7 +138,7 @@ impl OutboxRows {
         self.index.contains(&key)
     }
 
-    /// A stream may read a transaction again whose rows are remembered. Those rows are no copies of themselves.
+    /// The log may bring a row that an earlier connection or a refill has read. That row is no copy of itself.
     fn age_of(&mut self, row: RecentRow) -> RowAge {
         // A counter can begin anew, so the same number needs the same time.
         let is_same = |read: &&RecentRow| {
@@ -143,13 +148,14 @@ impl OutboxRows {
         let floor = self.all.floor;
         let highest = self.stored.rows.iter().filter_map(|read| read.number).max();
         match (first.flatten(), row.time) {
-            (Some(first), _) if first.commit != row.commit => RowAge::Copy,
+            (Some(first), _) if first.commit < row.commit => RowAge::Copy,
             (Some(_), _) => RowAge::New,
             _ if row.commit <= floor.commit => RowAge::New,
             (_, Some(time)) if row.commit.saturating_sub(time) < ROUNDING_US => RowAge::New,
-            (_, Some(_)) if self.all.rows.is_empty() || row.time <= floor.time && row.number <= floor.number => {
+            (_, Some(_)) if self.all.rows.is_empty() || row.time <= floor.time && row.number.is_none() => {
                 RowAge::EarlierTime
             }
+            (_, Some(_)) if row.time <= floor.time && row.number <= floor.number => RowAge::LowerKeyAndTime,
             (_, None) if row.number.is_none() || self.all.rows.is_empty() => RowAge::Unknown,
             (_, None) if row.number <= floor.number.min(highest) => RowAge::LowerKey,
             _ => RowAge::New,
@@ -189,6 +195,8 @@ fn commit_of(event: &ChangeEvent) -> i64 {
         EventPosition::Mysql(position) if let TransactionId::Mariadb(id) = &position.transaction.id => {
             event.commit_time_us + id.sequence.cast_signed().rem_euclid(SECOND_US - 1)
         }
+        // A query reads its rows after their commits, also after those of MariaDB in the same second.
+        EventPosition::Backfill(_) => event.commit_time_us + SECOND_US,
         _ => event.commit_time_us,
     }
 }
@@ -300,15 +308,17 @@ impl ReadRows {
                 let mut table = table.clone();
                 let (schema, name) = name.split_once('.').unwrap_or_default();
                 (table.schema, table.name) = (schema.to_owned(), name.to_owned());
-                let columns = remembered.fields.as_ref().map(|fields| RowColumns::new(&table, fields));
+                let Some(columns) = remembered.fields.as_ref().map(|fields| RowColumns::new(&table, fields)) else {
+                    return false;
+                };
                 // The end of the commit's second is later than the commit of the original, also on MariaDB.
-                let row = columns.map(|columns| {
-                    columns.describe(&row.values, commit_time_us / SECOND_US * SECOND_US + (SECOND_US - 1))
-                });
-                match row.map(|row| rows.age_of(row)) {
-                    Some(RowAge::Copy) => true,
-                    Some(RowAge::EarlierTime | RowAge::LowerKey) => outbox.is_some() || is_only_one,
-                    Some(RowAge::Unknown | RowAge::New) | None => false,
+                let row = columns.describe(&row.values, commit_time_us / SECOND_US * SECOND_US + (SECOND_US - 1));
+                let is_recent = columns.object_id.is_none() && row.time > Some(commit_time_us - MIN_ARCHIVED_AGE_US);
+                match rows.age_of(row) {
+                    RowAge::Copy => true,
+                    RowAge::Unknown | RowAge::New => false,
+                    RowAge::EarlierTime if is_recent => false,
+                    RowAge::EarlierTime | RowAge::LowerKeyAndTime | RowAge::LowerKey => outbox.is_some() || is_only_one,
                 }
             })
         };
@@ -321,7 +331,7 @@ impl ReadRows {
 
 #[cfg(test)]
 mod tests {
-    use super::RowAge::{Copy, EarlierTime, LowerKey, New, Unknown};
+    use super::RowAge::{Copy, EarlierTime, LowerKey, LowerKeyAndTime, New, Unknown};
     use super::*;
 
     const NOW: i64 = 1000;
@@ -352,6 +362,7 @@ mod tests {
         let present_time: Edit = |row| row.time = Some(row.commit);
         let old_time: Edit = |row| row.time = Some(0);
         let read_again: Edit = |row| row.commit = i64::from(row.key) * 1_000_000;
+        let before_a_refill: Edit = |row| row.commit = 89_000_000;
         let cases = [
             ((true, true), 90, same, Copy),
             ((false, false), 90, same, Copy),
@@ -360,7 +371,8 @@ mod tests {
             ((true, false), 90, other_content, New),
             ((true, true), 90, read_again, New),
             ((true, true), 50, read_again, New),
-            ((true, true), 50, same, EarlierTime),
+            ((true, false), 90, before_a_refill, New),
+            ((true, true), 50, same, LowerKeyAndTime),
             ((false, true), 5, same, EarlierTime),
             ((true, true), 50, present_time, New),
             ((true, true), 101, old_time, New),

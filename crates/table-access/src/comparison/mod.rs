@@ -43,7 +43,7 @@ use tailpost_core::position::{Checkpoint, ComparedOutboxes, LogCoordinates, OldR
 use tailpost_core::row::NameCase;
 use tailpost_core::skip::SkipCounts;
 use tailpost_facts::SourceEvidence;
-use tailpost_source::channel::read_rows::ReadRows;
+use tailpost_source::channel::read_rows::{ReadRows, RowAge};
 use tailpost_source::{LogChannel, PipelineIdentity, RecoveryOverride, SourceError, TableCoverageReport, TableError};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until};
@@ -106,6 +106,8 @@ struct Comparison {
     has_comeback: bool,
     /// The open transaction's old rows, for each outbox that has come back.
     loads: BTreeMap<Arc<str>, restore::Load>,
+    /// The outbox, the transaction and the age of the last row that was taken for an event, among those outboxes.
+    last_new_row: Option<(Arc<str>, LogCoordinates, RowAge)>,
     /// On PostgreSQL, a transaction id before which the log has brought all rows.
     horizon_xid: Option<u64>,
     /// The start position, until a batch is handed over.
@@ -184,6 +186,7 @@ impl RowComparison {
         let mut comparison = Box::new(Comparison {
             read_rows,
             loads: BTreeMap::new(),
+            last_new_row: None,
             horizon_xid: None,
             name_case: facts.name_case,
             is_postgres: matches!(start.position, Position::Postgres(_)),

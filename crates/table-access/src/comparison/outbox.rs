@@ -79,6 +79,10 @@ pub(super) struct Round {
     pub(super) has_evidence: bool,
     pub(super) is_truncated: bool,
     pub(super) is_table_empty: bool,
+    /// The highest point that the relay had got before the query.
+    sent_top: Option<Point>,
+    /// Whether the table lacks the row of that point, so that its older rows do not show that the application keeps rows.
+    pub(super) lacks_newest_row: bool,
     pub(super) log_end: Option<LogEnd>,
     /// When the log had reached `log_end`. A listing must then show that the table is still the same.
     pub(super) reached_at: Option<Tick>,
@@ -357,6 +361,7 @@ impl Outbox {
         self.round = Some(Round {
             asked_at: at,
             top: self.known.highest(),
+            sent_top: self.sent_top,
             is_bounded,
             has_evidence: self.facts.evidence.is_some(),
             ..Round::default()
@@ -421,7 +426,8 @@ impl Outbox {
         self.round = Some(Round {
             suspects: found.suspects,
             is_truncated: found.is_truncated,
-            is_table_empty: highest.is_none(),
+            is_table_empty: found.knows_highest && highest.is_none(),
+            lacks_newest_row: found.knows_highest && highest < round.sent_top,
             log_end: found.log_end,
             ..round
         });

@@ -80,6 +80,7 @@ pub(super) struct ListedOutbox {
 pub(super) struct FoundRows {
     /// The table's highest value, if it was asked for; `None` for an empty table.
     pub(super) highest: Option<i64>,
+    pub(super) knows_highest: bool,
     /// The rows up to this point are copies from the former table.
     pub(super) copied_until: Option<Point>,
     /// The rows that are not known. The log has not brought them yet, or never will.
@@ -301,6 +302,7 @@ async fn find_suspects(
     let mut found = FoundRows::default();
     if question.wants_highest {
         found.highest = query_highest_value(connection, table, column, "TRUE").await?;
+        found.knows_highest = true;
     }
     let Some(mut known) = question.known else {
         return Ok(Answer::Rows(found));

@@ -1,7 +1,7 @@
 //! Keeps the copies of delivered rows out of the stream, after an outbox was created again. This module does no I/O.
 //!
 //! A migration may copy the former table's rows, and a dump may restore them. A transaction with such rows is a *load*. It is held
-//! back until its end, because one proven copy shows that its older rows are copies too. A time alone proves nothing.
+//! back until its end, because one proven copy shows that its rows with lower keys are copies too. A time alone proves nothing.
 
 use std::sync::Arc;
 
@@ -32,28 +32,30 @@ pub(super) struct Load {
     /// Whether the log marks the rows as a bulk load.
     is_bulk: bool,
     is_after_new_rows: bool,
+    /// The age of a row that is sent, and comes before a copy. Skipping that copy would let a key end on an old event.
+    before_copy: Option<RowAge>,
     copies: u64,
-    with_earlier_time: u64,
+    by_key_and_time: u64,
+    by_time: u64,
     without_time: u64,
 }
 
 impl Load {
     /// `None` if only an operator can tell whether the old rows must be sent.
     fn decide(&self, is_postgres: bool) -> Option<SkippedRows> {
-        let unproven = self.with_earlier_time + self.without_time;
+        let with_earlier_time = self.by_key_and_time + self.by_time;
+        let unproven = with_earlier_time + self.without_time;
         // PostgreSQL's bulk load is one transaction, and a dump of MySQL may have one for each row.
         let is_late_event = unproven == 1 && self.copies == 0 && (is_postgres || !self.is_bulk);
-        match self {
-            _ if unproven == 0 => Some(SkippedRows::Old),
-            _ if is_late_event => Some(SkippedRows::None),
-            Self { is_bulk: true, .. } => None,
-            Self { copies: 1.., .. } => Some(SkippedRows::Old),
-            Self {
-                with_earlier_time: 1..,
-                is_after_new_rows: false,
-                ..
-            } => None,
-            _ => Some(SkippedRows::None),
+        match self.before_copy {
+            Some(RowAge::Unknown) => Some(SkippedRows::None),
+            Some(_) => None,
+            None if unproven == 0 => Some(SkippedRows::Old),
+            None if is_late_event => Some(SkippedRows::None),
+            None if self.is_bulk => None,
+            None if self.copies > 0 => (self.by_time == 0).then_some(SkippedRows::Old),
+            None if with_earlier_time > 0 && !self.is_after_new_rows => None,
+            None => Some(SkippedRows::None),
         }
     }
 }
@@ -92,6 +94,7 @@ impl Comparison {
                 |comeback: &&mut Comeback| age != RowAge::New && (age != RowAge::Unknown || comeback.is_loading);
             let Some(comeback) = kept.as_mut().filter(may_be_old) else {
                 kept.iter_mut().for_each(|comeback| comeback.has_new_rows = true);
+                self.last_new_row = Some((name, place, age));
                 self.read_rows.note(std::slice::from_ref(event));
                 continue;
             };
@@ -102,7 +105,8 @@ impl Comparison {
                 comeback.loads.push((place, skipped));
                 continue;
             }
-            let load = self.loads.entry(name).or_insert(Load {
+            let new_row = (self.last_new_row.as_ref()).filter(|(table, at, _)| (table, *at) == (&name, place));
+            let load = self.loads.entry(name.clone()).or_insert(Load {
                 since: at,
                 place,
                 is_bulk: comeback.is_loading,
@@ -110,8 +114,9 @@ impl Comparison {
                 ..Load::default()
             });
             match age {
-                RowAge::Copy => load.copies += 1,
-                RowAge::EarlierTime => load.with_earlier_time += 1,
+                RowAge::Copy => (load.copies, load.before_copy) = (load.copies + 1, new_row.map(|(.., age)| *age)),
+                RowAge::LowerKeyAndTime => load.by_key_and_time += 1,
+                RowAge::EarlierTime => load.by_time += 1,
                 RowAge::LowerKey | RowAge::Unknown | RowAge::New => load.without_time += 1,
             }
         }
@@ -135,10 +140,13 @@ impl Comparison {
                 continue;
             };
             let is_given_up = comeback.old_rows == OldRows::Skip && Some(load.place) < comeback.decided_at;
-            match load
-                .decide(self.is_postgres)
-                .or(is_given_up.then_some(SkippedRows::Old))
-            {
+            let is_late_event = load.copies + load.by_key_and_time + load.by_time <= 1;
+            let skipped = match load.decide(self.is_postgres) {
+                None if is_given_up => Some(SkippedRows::Old),
+                Some(_) if is_given_up && !is_late_event => Some(SkippedRows::Old),
+                decided => decided,
+            };
+            match skipped {
                 Some(skipped) => comeback.loads.push((load.place, skipped)),
                 None => {
                     comeback.old_rows = OldRows::Halt;
@@ -195,6 +203,19 @@ mod tests {
             ("a dump has unknown rows", (5, 1, 0), "bulk", halt),
             ("a dump has a transaction for each row", (0, 1, 0), "bulk", halt),
             ("an old dump is not marked", (0, 90, 0), "", halt),
+            ("only their times show the older rows", (5, 90, 0), "random keys", halt),
+            (
+                "a copy follows a row that the log lacked",
+                (5, 0, 0),
+                "after a new row",
+                halt,
+            ),
+            (
+                "a copy follows a row that may be older",
+                (5, 0, 0),
+                "after an unknown row",
+                send,
+            ),
             ("a late event", (0, 1, 0), "", send),
             (
                 "a late event in a new table's copy",
@@ -209,8 +230,11 @@ mod tests {
             let load = Load {
                 is_bulk: facts.contains("bulk"),
                 is_after_new_rows: facts.contains("after events"),
+                before_copy: (facts.contains("new row").then_some(RowAge::New))
+                    .or(facts.contains("unknown row").then_some(RowAge::Unknown)),
                 copies,
-                with_earlier_time,
+                by_key_and_time: if facts.contains("random") { 0 } else { with_earlier_time },
+                by_time: if facts.contains("random") { with_earlier_time } else { 0 },
                 without_time,
                 ..Load::default()
             };

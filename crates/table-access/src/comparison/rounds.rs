@@ -295,11 +295,10 @@ impl Comparison {
         };
         let corrected = Vec::from_iter(round.suspects.extract_if(.., is_read));
         outbox.note_corrected(corrected);
+        let may_be_deleted = !self.has_cleanup && outbox.may_delete_rows();
         let rows = match &round.keys {
             _ if !round.suspects.is_empty() => Rows::Missed,
-            _ if round.is_table_empty => Rows::Empty {
-                may_be_deleted: !self.has_cleanup && outbox.may_delete_rows(),
-            },
+            _ if round.is_table_empty => Rows::Empty { may_be_deleted },
             Some(keys) if round.is_truncated || !keys.is_empty() => Rows::Unmatched,
             None if outbox.can_overlook_rows()
                 && outbox.age()
@@ -309,6 +308,7 @@ impl Comparison {
             {
                 Rows::NeedKeys
             }
+            _ if round.lacks_newest_row => Rows::Empty { may_be_deleted },
             _ => Rows::Complete,
         };
         if outbox.facts.comeback.is_none() && round.is_table_empty && outbox.has_had_rows() {

@@ -5,6 +5,7 @@ fn comparison() -> Comparison {
     Comparison {
         read_rows: ReadRows::default(),
         loads: BTreeMap::new(),
+        last_new_row: None,
         horizon_xid: None,
         name_case: NameCase::Sensitive,
         is_postgres: true,

@@ -22,7 +22,7 @@ pub(super) enum Rows {
     Missed,
     /// The log has brought each row.
     Complete,
-    /// The table has no rows. `may_be_deleted` says whether the application may have deleted the missing ones.
+    /// The table has no rows, or only old ones. `may_be_deleted` says whether the application may have deleted the missing ones.
     Empty { may_be_deleted: bool },
     /// No growing column can show a missed row, but the primary keys can.
     NeedKeys,
