@@ -51,7 +51,7 @@ pub trait SqlConnection: Send {
     /// Whether the server accepts writes.
     fn is_primary(&self) -> bool;
 
-    /// The selected tables that store rows. Waits for no table's lock.
+    /// The selected tables that store rows. On MySQL and MariaDB, an exclusive metadata lock can delay the answer.
     async fn describe_selected_tables(&mut self) -> Result<Vec<TableDescription>, SourceError>;
 
     /// Lets each later query wait this long for a locked table. Otherwise it soon fails with a lock timeout, so that

@@ -150,7 +150,7 @@ impl SchemaConnection {
         Ok(rows.into_iter().flatten().flatten().next())
     }
 
-    /// Only an exclusive lock counts.
+    /// Returns `names` without the tables that another connection holds under an exclusive metadata lock.
     pub(crate) async fn leave_out_locked_tables(
         &mut self,
         names: &BTreeSet<String>,

@@ -1,4 +1,5 @@
-//! Halts at a row in a renamed outbox, or records that the row is skipped. A copy of a delivered row needs neither.
+//! Halts at a row in a renamed outbox, or records that the row is skipped. A copy of a delivered row causes no
+//! halt and no such record.
 
 use std::sync::Arc;
 

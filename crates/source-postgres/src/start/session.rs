@@ -382,7 +382,7 @@ impl StreamOpener<'_> {
         }
 
         let mut plan = plan_start(from, &starter.server, slot.as_ref(), wanted)?;
-        // A slot is held only if it is readable.
+        // If this connection already holds the slot, the slot is readable and needs no check for a missing publication.
         let is_bound_to_halt = matches!(replication, ReplicationPhase::Asking { .. })
             && !config.slot_kind.is_temporary()
             && !passes_missing_publication(reached.control.version(), self.selector, &history)

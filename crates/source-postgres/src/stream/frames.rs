@@ -106,7 +106,8 @@ impl WalStream {
             cause: cause.into(),
             is_certain: false,
         };
-        // That transaction ends after the processed log.
+        // The transaction that caused the warning has not ended yet, so the evidence belongs just after the last
+        // processed LSN.
         let place = Some(Lsn(self.assembler.fully_processed_lsn().0 + 1).into());
         let moments = options
             .report

@@ -26,7 +26,8 @@ const SECOND_US: i64 = 1_000_000;
 /// A column with whole seconds dates a new row less than this time before its commit.
 const ROUNDING_US: i64 = 2 * SECOND_US;
 
-/// A row that only its time shows to be old counts as archived at this age. A slow clock or a long transaction gives less.
+/// If only a row's time shows that it is old, the row must have this age to count as archived. A new event can look a
+/// little old too, if the application's clock is slow or its transaction is long.
 const MIN_ARCHIVED_AGE_US: i64 = 600 * SECOND_US;
 
 /// How a row compares with the rows that an outbox has had.

@@ -32,7 +32,8 @@ pub(super) fn unanswered_gap(compared: &ComparedOutboxes) -> Option<TableError> 
     open_gap(compared, true).or_else(loss)
 }
 
-/// The gap that a refill can close.
+/// The error for a restored outbox or for missed rows, both of which a refill can send. Missed rows that only raise an
+/// alert count only with `includes_alerts`.
 pub(super) fn open_gap(compared: &ComparedOutboxes, includes_alerts: bool) -> Option<TableError> {
     if let Some(table) = compared.restored_tables().next() {
         let table = table.to_string();

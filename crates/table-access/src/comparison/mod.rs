@@ -106,7 +106,7 @@ struct Comparison {
     has_comeback: bool,
     /// The open transaction's old rows, for each outbox that has come back.
     loads: BTreeMap<Arc<str>, restore::Load>,
-    /// The outbox, the transaction and the age of the last row that was taken for an event, among those outboxes.
+    /// The last row of a recreated outbox that was taken for a new event: its outbox, its transaction and its age.
     last_new_row: Option<(Arc<str>, LogCoordinates, RowAge)>,
     /// On PostgreSQL, a transaction id before which the log has brought all rows.
     horizon_xid: Option<u64>,

@@ -22,7 +22,7 @@ use crate::{QueryRow, SqlDatabase, TableConnection, TableDescription, join_with_
 const QUERY_TIME_LIMIT: Duration = Duration::from_secs(10);
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(20);
 const IDLE_CONNECTION_TIMEOUT: Duration = Duration::from_secs(5);
-/// The next question may be about the same table, and MariaDB does not wait for a lock at all.
+/// The pause after a lock timeout, because the next question may be about the same locked table.
 const PAUSE_AFTER_LOCK: Duration = Duration::from_millis(200);
 /// A table with this many rows is not searched without an index, unless there is evidence of a gap.
 pub(super) const MAX_UNINDEXED_ROWS: u64 = 10_000;
