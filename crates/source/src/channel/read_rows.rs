@@ -17,7 +17,7 @@ use tailpost_time::time_format::TimeFormat;
 use super::run_history::outbox_row;
 
 /// The number of rows that the outboxes of a pipeline share in memory.
-const MAX_ROWS: usize = 16_384;
+pub const MAX_ROWS: usize = 16_384;
 const MAX_STORED_ROWS: usize = 16;
 /// A checkpoint must stay small, so it keeps only the outboxes with the latest rows.
 const MAX_STORED_OUTBOXES: usize = 8;
@@ -77,9 +77,11 @@ impl RowColumns {
         let time = find_column(table, table_fields.event_time_column);
         let id = find_column(table, Table::ID).filter(|_| !table.keyed);
         let others = (0..table.columns.len()).filter(|at| Some(*at) != time);
-        let (key, mut content): (Vec<usize>, Vec<usize>) =
+        let (mut key, mut content): (Vec<usize>, Vec<usize>) =
             others.partition(|at| table.keyed && table.columns[*at].key || Some(*at) == id);
         content.retain(|at| fields.column_holds_event_data(table, &table.columns[*at].name));
+        // A rebuilt table may have its columns in another order.
+        key.sort_by_key(|at| &table.columns[*at].name);
         content.sort_by_key(|at| &table.columns[*at].name);
         let is_number = |at: &usize| key.len() == 1 && table.columns[*at].kind == ColumnKind::Integer;
         Self {
@@ -271,6 +273,12 @@ impl ReadRows {
     /// Whether the log has lately brought a row of this outbox with this [checksum of its key](RecentRow::key).
     pub fn has_key(&self, outbox: &str, key: u32) -> bool {
         (self.lock().outboxes.get_mut(outbox)).is_some_and(|rows| rows.has_key(key))
+    }
+
+    /// Whether the row would still be remembered if the log had brought it, and is not.
+    pub fn lacks_row(&self, outbox: &str, row: RecentRow) -> bool {
+        (self.lock().outboxes.get_mut(outbox))
+            .is_some_and(|rows| !rows.all.rows.is_empty() && row.time > rows.all.floor.time && !rows.has_key(row.key))
     }
 
     pub fn age_of_row(&self, outbox: &str, row: RecentRow) -> RowAge {

@@ -53,7 +53,7 @@ impl ComparableTable {
                 .with_remedy("add an auto-incrementing column with an index")
         })?;
         let key = Vec::from_iter(table.key.iter().copied().filter(|column| !is_counter && *column != at));
-        let cells = [&[at], &key[..]].concat();
+        let mut cells = [&[at], &key[..]].concat();
         let types = cells.iter().map(|at| &table.table.columns[*at]);
         let types = Vec::from_iter(types.map(|column| format!("{:?}", column.declared)));
         let filter = table.published.as_deref().unwrap_or_default();
@@ -74,6 +74,7 @@ impl ComparableTable {
                 .map(|filter| crc32fast::hash(filter.as_bytes())),
             ..describe(at)
         };
+        sort_key_cells(&mut cells, &table.table);
         Ok(Self {
             table,
             column: Arc::new(column),
@@ -117,7 +118,14 @@ fn find_time_column(table: &TableDescription, fields: &OutboxFields) -> Option<u
 /// The indexes of the column and of its key in a table of the log; `None` if one is missing.
 pub(super) fn find_cells(column: &GrowingColumn, table: &Table) -> Option<Vec<usize>> {
     let names = [&column.name].into_iter().chain(&column.key);
-    names.map(|name| table.column_index(name)).collect()
+    let mut cells: Vec<usize> = names.map(|name| table.column_index(name)).collect::<Option<_>>()?;
+    sort_key_cells(&mut cells, table);
+    Some(cells)
+}
+
+/// Orders the key's columns by name, so that [`key_of`] gives the checksum by which the read rows are remembered.
+fn sort_key_cells(cells: &mut [usize], table: &Table) {
+    cells[1..].sort_by_key(|at| &table.columns[*at].name);
 }
 
 /// The log and the queries give times in UTC.

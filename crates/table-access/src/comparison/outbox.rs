@@ -11,7 +11,7 @@ use tokio::time::Instant;
 use super::Tick;
 use super::column::{ComparableTable, find_cells, last_point_of, parse_value, point_of, value_of};
 use super::known_rows::{KnownRows, Point, Run};
-use super::queries::{FoundKeys, FoundRows, ListedOutbox, MAX_LISTED_HOLES, RowQuestion};
+use super::queries::{FormerTable, FoundKeys, FoundRows, ListedOutbox, MAX_LISTED_HOLES, RowQuestion};
 use super::rounds::MAX_FAILURES;
 use super::verdict::TableAge;
 
@@ -33,6 +33,8 @@ pub(super) struct Outbox {
     known: KnownRows,
     /// Whether `known` includes the rows from before the comparison began.
     pub(super) has_baseline: bool,
+    /// The rows up to this value count as read, although the log may not have brought them with their present keys.
+    baseline: Option<i64>,
     /// The highest point that the relay has got, or that needs no event.
     sent_top: Option<Point>,
     /// The holes up to this point were empty at the last comparison.
@@ -196,6 +198,9 @@ impl Outbox {
             // In a rebuilt table, the time tells the copies from the newer rows.
             (Some(earlier), Some(now)) if self.is_rebuilt && self.known.run_count() == 0 => {
                 let newest = (self.facts.former.filter(|_| earlier.is_time)).max(self.facts.last_time);
+                if (&earlier.name, &earlier.key) != (&now.name, &now.key) {
+                    self.baseline = newest;
+                }
                 match newest {
                     _ if self.facts.former.is_none() => {}
                     Some(_) if now.is_time => self.facts.former = newest,
@@ -350,7 +355,11 @@ impl Outbox {
         RowQuestion {
             table,
             known: self.has_baseline.then(|| self.known.clone()),
-            former: self.facts.former.map(|highest| (highest, self.facts.last_time)),
+            former: self.facts.former.map(|highest| FormerTable {
+                highest,
+                last_time: self.facts.last_time,
+                read_above: has_evidence.then_some(self.baseline.unwrap_or(i64::MIN)),
+            }),
             is_bounded,
             wants_highest: !is_held || has_evidence || !self.has_baseline || self.facts.former.is_some(),
             has_evidence,
@@ -400,6 +409,7 @@ impl Outbox {
         }
         if !std::mem::replace(&mut self.has_baseline, true) {
             (self.compared_at, self.settled_at) = (round.asked_at, round.asked_at);
+            self.baseline = inherited.map(|top| value_of(&column, top));
             return false;
         }
         // The counter has begun anew, and would hide its rows behind the known ones. The table alone cannot show that: its newest

@@ -9,7 +9,7 @@ use tailpost_core::event::SelectedAs;
 use tailpost_core::position::{GrowingColumn, RecentRow};
 use tailpost_core::report::Diagnosis;
 use tailpost_core::row::CellValue;
-use tailpost_source::channel::read_rows::{ReadRows, RowAge, RowColumns, name_in_log};
+use tailpost_source::channel::read_rows::{MAX_ROWS, ReadRows, RowAge, RowColumns, name_in_log};
 use tailpost_source::{LogEnd, SourceError, TableError};
 use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
@@ -44,12 +44,20 @@ pub(super) struct RowQuestion {
     pub(super) table: Arc<ComparableTable>,
     /// `None` to ask only for the highest value.
     pub(super) known: Option<KnownRows>,
-    /// The highest value and the last time that the table had before it was created again.
-    pub(super) former: Option<(i64, Option<i64>)>,
+    pub(super) former: Option<FormerTable>,
     /// Whether to leave out the rows beyond the known ones, which in a backlog are many.
     pub(super) is_bounded: bool,
     pub(super) wants_highest: bool,
     pub(super) has_evidence: bool,
+}
+
+/// The facts about a table from before it was created again.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct FormerTable {
+    pub(super) highest: i64,
+    pub(super) last_time: Option<i64>,
+    /// The log has brought each of its rows above this value. `None` if the new table's keys need not or cannot show that.
+    pub(super) read_above: Option<i64>,
 }
 
 #[derive(Debug)]
@@ -227,12 +235,12 @@ async fn for_each_recent_row(
     table: &TableDescription,
     (described, columns): (&RowColumns, &[usize]),
     clauses: &str,
-    mut take: impl FnMut(RecentRow) + Send,
+    mut take: impl FnMut(RecentRow, &[CellValue]) + Send,
 ) -> Result<(), SourceError> {
     let (mut row, mut filled) = (vec![CellValue::Absent; table.columns.len()], Ok(()));
     let statement = format!("{} {clauses}", table.select_sql(columns, &[]));
     let mut fill = |cells: QueryRow| match table.fill_row(&mut row, columns, cells) {
-        Ok(()) => take(described.describe(&row, i64::MAX)),
+        Ok(()) => take(described.describe(&row, i64::MAX), &row),
         Err(error) => filled = Err(error),
     };
     connection.for_each_row(&statement, &mut fill).await?;
@@ -250,7 +258,7 @@ async fn find_keys(
     if !columns.key.is_empty() {
         let recent = join_with_and([xid.map(written_since_sql), table.published.clone()]);
         let clauses = format!("WHERE {recent} LIMIT {MAX_SUSPECTS}");
-        for_each_recent_row(connection, table, (&columns, &columns.key), &clauses, |row| {
+        for_each_recent_row(connection, table, (&columns, &columns.key), &clauses, |row, _| {
             keys.push(row.key)
         })
         .await?;
@@ -263,30 +271,46 @@ async fn find_keys(
     })
 }
 
-/// The highest value of the rows that a rebuilt table has from the former table, whose highest value was `former`.
+/// The value up to which a rebuilt table has only rows of the former table.
 async fn find_last_copy(
     connection: &mut TableConnection,
     (fields, read_rows): &Reader,
     comparable: &ComparableTable,
-    (former, last_time): (i64, Option<i64>),
+    former: FormerTable,
 ) -> Result<Option<i64>, SourceError> {
-    let ComparableTable { table, column, .. } = comparable;
+    let ComparableTable { table, column, cells } = comparable;
     let quoted = comparable.quoted_column();
-    let mut is_copy = format!("{quoted} <= {}", sql_literal(column, former));
-    if let Some((time, last)) = column.time.as_ref().zip(last_time) {
+    let mut is_copy = format!("{quoted} <= {}", sql_literal(column, former.highest));
+    let last_time = column.time.as_ref().zip(former.last_time);
+    if let Some((time, last)) = last_time {
         let quoted_time = &table.columns[table.column_index(&time.name, "restore that column")?].quoted;
         is_copy += &format!(" AND {quoted_time} <= {}", sql_literal(time, last));
     }
-    let highest = query_highest_value(connection, table, column, &is_copy).await?;
-    // A counter can begin anew. Without a time, only the same row shows that it has not.
-    let Some(last) = highest.filter(|_| column.key.is_empty() && column.time.as_ref().and(last_time).is_none()) else {
-        return Ok(highest);
+    let Some(mut last) = query_highest_value(connection, table, column, &is_copy).await? else {
+        return Ok(None);
     };
-    let (columns, mut is_proven) = (RowColumns::new(&table.table, fields), false);
-    let clauses = format!("WHERE {quoted} = {} LIMIT 1", sql_literal(column, last));
-    let judge = |row| is_proven = read_rows.age_of_row(&name_in_log(&table.table), row) == RowAge::Copy;
-    for_each_recent_row(connection, table, (&columns, &columns.all()), &clauses, judge).await?;
-    Ok(highest.filter(|_| is_proven))
+    let (name, columns) = (name_in_log(&table.table), RowColumns::new(&table.table, fields));
+    if column.key.is_empty() && last_time.is_none() {
+        // A counter can begin anew. Without a time, only the same row shows that it has not.
+        let mut is_proven = false;
+        let clauses = format!("WHERE {quoted} = {} LIMIT 1", sql_literal(column, last));
+        let judge = |row, _: &_| is_proven = read_rows.age_of_row(&name, row) == RowAge::Copy;
+        for_each_recent_row(connection, table, (&columns, &columns.all()), &clauses, judge).await?;
+        return Ok(is_proven.then_some(last));
+    }
+    if let Some(read_above) = former.read_above.filter(|_| !column.key.is_empty()) {
+        // A migration's own events can be dated before the last copy, because `now()` is the start of its transaction.
+        let copies = join_with_and([Some(is_copy), table.published.clone()]);
+        let clauses = format!("WHERE {copies} ORDER BY {quoted} DESC LIMIT {}", 2 * MAX_ROWS);
+        let judge = |row, values: &[CellValue]| {
+            let value = parse_value(column, &values[cells[0]]).filter(|value| *value > read_above);
+            if let Some(value) = value.filter(|_| read_rows.lacks_row(&name, row)) {
+                last = value - 1;
+            }
+        };
+        for_each_recent_row(connection, table, (&columns, cells), &clauses, judge).await?;
+    }
+    Ok(Some(last))
 }
 
 async fn find_suspects(

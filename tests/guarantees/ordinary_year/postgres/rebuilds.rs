@@ -65,6 +65,17 @@ scenario!(swap_with_a_uuid_is_published_later: #[ignore] postgres; UUID; [
     migration(&[BEGIN_COPY, SWAP, COMMIT_AND_WRITE, PUBLISH]),
 ] => HaltUntilRefill);
 
+// `now()` is the start of the transaction, so the migration's events are dated before the last copied rows.
+scenario!(swap_with_a_uuid_writes_events_before_it_is_published: postgres; UUID; [
+    Session("BEGIN; SELECT now()"),
+    Session([BEGIN_COPY, SWAP, "GRANT ALL ON outbox TO PUBLIC; <event>; <event>", PUBLISH, "COMMIT"].join("; ").leak()),
+] => HaltUntilRefill);
+
+scenario!(swap_with_a_composite_key: postgres;
+    Outbox::new("CREATE TABLE outbox (tenant int DEFAULT 7, id uuid DEFAULT gen_random_uuid(), <columns>, <created_at>,
+                                      PRIMARY KEY (id, tenant))");
+    [migration(&[BEGIN_COPY, SWAP, PUBLISH, "COMMIT"])]);
+
 scenario!(swap_with_a_bigint_id_is_published_later: postgres; SERIAL; [
     migration(&[BEGIN_COPY, WIDEN_COUNTER, SWAP, COMMIT_AND_WRITE, PUBLISH]),
 ] => HaltUntilRefill);
