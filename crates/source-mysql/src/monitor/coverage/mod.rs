@@ -3,6 +3,7 @@
 mod filters;
 mod outbox_columns;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -26,7 +27,7 @@ use self::filters::ReplicationFilters;
 use crate::assemble::tables::{SYSTEM_SCHEMAS, TABLE_TYPES};
 use crate::connection::endpoint::MysqlEndpoint;
 use crate::connection::role::ReplicationStatus;
-use crate::connection::server::{ServerVariables, quote_literal, table_patterns_to_sql_condition};
+use crate::connection::server::{Flavor, ServerVariables, quote_literal, table_patterns_to_sql_condition};
 use crate::connection::unique_indexes::query_unique_indexes;
 use crate::error::MysqlError;
 use crate::history::schema;
@@ -241,12 +242,14 @@ async fn list_matching_tables(
     selector: &ChangeSelector,
     patterns: &[&NamePattern],
 ) -> Result<Vec<ListedTable>, MysqlError> {
-    let statement = format!(
-        "/*M! SET STATEMENT lock_wait_timeout = 1 FOR */ \
-         SELECT TABLE_SCHEMA, TABLE_NAME, IF(TABLE_TYPE IN ({TABLE_TYPES}), COALESCE(ENGINE, ''), NULL) \
-         FROM information_schema.TABLES WHERE TABLE_SCHEMA NOT IN ({}) AND ({}) ORDER BY 1, 2",
+    let from = format!(
+        "FROM information_schema.TABLES WHERE TABLE_SCHEMA NOT IN ({}) AND ({})",
         SYSTEM_SCHEMAS.map(quote_literal).join(", "),
         table_patterns_to_sql_condition(patterns.iter().copied())
+    );
+    let statement = format!(
+        "/*M! SET STATEMENT lock_wait_timeout = 1 FOR */ \
+         SELECT TABLE_SCHEMA, TABLE_NAME, IF(TABLE_TYPE IN ({TABLE_TYPES}), COALESCE(ENGINE, ''), NULL) {from} ORDER BY 1, 2"
     );
     let mut rows = Vec::new();
     let mut take = |row| rows.push(to_text_row(row));
@@ -264,14 +267,27 @@ async fn list_matching_tables(
         Err(error) if error.fault().is_lock_timeout && !rows.is_empty() => true,
         listed => listed.map(|()| false)?,
     };
-    let tables = rows.into_iter().filter_map(|row| {
+    let described = rows.len();
+    // On a connection that holds the pipeline's lock, MariaDB leaves a locked table out. Its name alone needs no lock.
+    if client.version().contains(Flavor::Mariadb.name()) {
+        let mut names = client
+            .query(
+                "list the tables",
+                &format!("SELECT TABLE_SCHEMA, TABLE_NAME, '' {from}"),
+            )
+            .await?;
+        let known = BTreeSet::from_iter(rows.iter().map(|row| row.get(..2)));
+        names.retain(|row| !known.contains(&row.get(..2)));
+        rows.append(&mut names);
+    }
+    let tables = rows.into_iter().enumerate().filter_map(|(at, row)| {
         let mut cells = row.into_iter();
         let schema = cells.next()??;
         let name = cells.next()??;
         let engine = cells.next()?;
         let selection = selector.table_role(&schema, &name).filter(|_| engine.is_some());
         Some(ListedTable {
-            is_locked: has_locked && engine.as_deref() == Some(""),
+            is_locked: at >= described || has_locked && engine.as_deref() == Some(""),
             schema,
             name,
             engine,
