@@ -358,7 +358,7 @@ impl Outbox {
             former: self.facts.former.map(|highest| FormerTable {
                 highest,
                 last_time: self.facts.last_time,
-                read_above: has_evidence.then_some(self.baseline.unwrap_or(i64::MIN)),
+                read_above: self.baseline.unwrap_or(i64::MIN),
             }),
             is_bounded,
             wants_highest: !is_held || has_evidence || !self.has_baseline || self.facts.former.is_some(),

@@ -10,7 +10,7 @@ use tailpost_core::position::{GrowingColumn, RecentRow};
 use tailpost_core::report::Diagnosis;
 use tailpost_core::row::CellValue;
 use tailpost_source::channel::read_rows::{MAX_ROWS, ReadRows, RowAge, RowColumns, name_in_log};
-use tailpost_source::{LogEnd, SourceError, TableError};
+use tailpost_source::{LogEnd, SourceError, SqlDialect, TableError};
 use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
 
@@ -56,8 +56,8 @@ pub(super) struct RowQuestion {
 pub(super) struct FormerTable {
     pub(super) highest: i64,
     pub(super) last_time: Option<i64>,
-    /// The log has brought each of its rows above this value. `None` if the new table's keys need not or cannot show that.
-    pub(super) read_above: Option<i64>,
+    /// The log has brought each of its rows above this value, with the key that the new table has.
+    pub(super) read_above: i64,
 }
 
 #[derive(Debug)]
@@ -298,12 +298,13 @@ async fn find_last_copy(
         for_each_recent_row(connection, table, (&columns, &columns.all()), &clauses, judge).await?;
         return Ok(is_proven.then_some(last));
     }
-    if let Some(read_above) = former.read_above.filter(|_| !column.key.is_empty()) {
-        // A migration's own events can be dated before the last copy, because `now()` is the start of its transaction.
+    // A migration may write events before it adds the table to the publication. They can be dated before the last copy, because
+    // `now()` is the start of its transaction.
+    if table.dialect == SqlDialect::Postgres && !column.key.is_empty() {
         let copies = join_with_and([Some(is_copy), table.published.clone()]);
         let clauses = format!("WHERE {copies} ORDER BY {quoted} DESC LIMIT {}", 2 * MAX_ROWS);
         let judge = |row, values: &[CellValue]| {
-            let value = parse_value(column, &values[cells[0]]).filter(|value| *value > read_above);
+            let value = parse_value(column, &values[cells[0]]).filter(|value| *value > former.read_above);
             if let Some(value) = value.filter(|_| read_rows.lacks_row(&name, row)) {
                 last = value - 1;
             }
