@@ -34,15 +34,18 @@ fn tailpost_never_acts_as_a_synchronous_standby_and_its_slot_still_advances() {
     // Only the application's commit below asks for a standby, so that a failing test can clean up.
     let server = OwnServer::postgres("-c max_slot_wal_keep_size=64MB -c synchronous_commit=local");
     let bed = TestBed::on(server.addresses(), &variable("TAILPOST_TEST_KAFKA"));
+    bed.run("CREATE TABLE orders (id int)");
     let mut relay = bed.relay(OUTBOX);
     for names in ["*", "ANY 1 (*)", "node1, TailPost"] {
         relay.start_ready();
         set_standby_names(&bed, names);
         let mut app = bed.app();
         let commit = thread::spawn(move || {
-            app.batch_execute("SET synchronous_commit = on").unwrap();
-            app.emit("outbox", r#"{"payload": 1}"#)
+            app.batch_execute("SET synchronous_commit = on; INSERT INTO orders DEFAULT VALUES")
+                .unwrap();
         });
+        eventually(DEADLINE, "the commit waits", || waiting_commits(&bed) == 1);
+        bed.app().emit("outbox", r#"{"payload": 1}"#);
         relay.wait_published(1);
         let end = bed.log_end();
         relay.checked(0, &["synchronous_standby_names = 'ANY 1 (node1, node2)'"]);
@@ -62,6 +65,31 @@ fn tailpost_never_acts_as_a_synchronous_standby_and_its_slot_still_advances() {
         commit.join().unwrap();
     }
     assert_eq!(bed.values(4), ["1", "2", "1", "1"]);
+}
+
+#[test]
+fn an_event_waits_as_long_as_its_commit_waits_for_a_standby() {
+    let server = OwnServer::postgres("-c synchronous_commit=local");
+    let bed = TestBed::on(server.addresses(), &variable("TAILPOST_TEST_KAFKA"));
+    let mut relay = bed.relay(OUTBOX);
+    relay.run_once();
+    set_standby_names(&bed, "absent");
+    bed.app().emit("outbox", r#"{"payload": 1}"#);
+    let mut app = bed.app();
+    let commit = thread::spawn(move || {
+        app.batch_execute("SET synchronous_commit = on").unwrap();
+        app.emit("outbox", r#"{"payload": 2}"#)
+    });
+    eventually(DEADLINE, "the commit waits", || waiting_commits(&bed) == 1);
+    bed.app().emit("outbox", r#"{"payload": 3}"#);
+    relay.start();
+    relay.wait_not_ready("waits for a synchronous standby");
+    relay.wait_published(1);
+    assert_eq!(bed.values(1), ["1"]);
+    set_standby_names(&bed, "");
+    commit.join().unwrap();
+    assert_eq!(bed.values(3), ["1", "2", "3"]);
+    relay.wait_ready();
 }
 
 #[test]

@@ -150,6 +150,8 @@ impl SlotReader {
             // The stream may end before the monitor's first report.
             monitor::horizon::report_open_transactions(&control, horizons.as_ref()).await?;
         }
+        let has_synchronous_standbys =
+            stream::commit_wait::query_has_synchronous_standbys(&control, link.pid()).await?;
         let (observed_sender, observed) = watch::channel(PostgresObservation::default());
         let (lookups, requests) = monitor::lookup::channel();
         let (state, stream) = watch::channel(StreamState {
@@ -191,6 +193,7 @@ impl SlotReader {
         assembler.renamed_row_policy = RenamedRowPolicy::new(&self.identity, is_diverted);
         assembler.mistakes.halts_at_other_case =
             !self.identity.is_temporary_reader() && !is_diverted && recovery != RecoveryOverride::AcceptGap;
+        assembler.commits.has_synchronous_standbys = has_synchronous_standbys.unwrap_or(true);
         assembler.catch_up = self.report.dev_catch_up().filter(|_| !is_diverted);
         assembler.catalog_checked = comparison.is_active().then_some(catalog_checked);
         let stream = WalStream::new(link, assembler, lookups, state, self.config.max_message_bytes);

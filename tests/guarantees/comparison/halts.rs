@@ -155,7 +155,7 @@ fn no_event_passes_from_the_transaction_that_brings_its_table_back() {
     let commit =
         thread::spawn(move || app.run(&format!("ALTER TABLE events SET LOGGED; {}", inserts("events", 4..=4))));
     eventually(DEADLINE, "a wait for the transaction, or its event", || {
-        relay.count_log("replication waits for a catalog query") > 0 || relay.published() > 0
+        relay.count_log("waits for a synchronous standby") > 0 || relay.published() > 0
     });
     admin.run("SELECT pg_cancel_backend(pid) FROM pg_stat_activity WHERE wait_event = 'SyncRep'");
     commit.join().unwrap();

@@ -125,7 +125,7 @@ fn harmless_work_with_random_keys_causes_no_halt_and_no_alert(db: Db) {
 }
 over_each!(harmless_work_with_random_keys_causes_no_halt_and_no_alert: postgres, #[ignore] mysql, mariadb);
 
-/// Each database logs a transaction before its rows are visible. A missing synchronous standby makes that moment last.
+/// PostgreSQL logs a transaction before its rows are visible. A missing synchronous standby makes that moment last.
 #[test]
 fn rows_that_are_logged_long_before_they_are_visible_cause_no_alert() {
     let server = OwnServer::postgres("-c synchronous_standby_names=absent -c synchronous_commit=local");
@@ -135,16 +135,11 @@ fn rows_that_are_logged_long_before_they_are_visible_cause_no_alert() {
     let (mut app, mut admin) = (bed.app(), bed.admin());
     app.run("SET synchronous_commit = on");
     let commit = thread::spawn(move || app.run(&inserts("events", 3..=4)));
-    relay.wait_published(2);
-    let mut count_queries = || {
-        let scans = "SELECT (seq_scan + idx_scan)::text FROM pg_stat_user_tables WHERE relname = 'events'";
-        admin.text(scans).parse::<u64>().unwrap()
-    };
-    let before = count_queries();
-    eventually(DEADLINE, "several comparisons", || count_queries() >= before + 12);
+    relay.wait_not_ready("waits for a synchronous standby");
     assert_eq!(admin.text("SELECT count(*)::text FROM events"), "2");
     admin.run("SELECT pg_cancel_backend(pid) FROM pg_stat_activity WHERE wait_event = 'SyncRep'");
     commit.join().unwrap();
+    relay.wait_published(2);
     relay.stop();
     relay.run_once();
     assert_arrived_in_order(&bed, 1..=4);

@@ -227,6 +227,48 @@ fn a_promotion_under_load_with_a_synchronised_slot_delivers_each_event_once() {
 
 #[test]
 #[ignore = "make test-all"]
+fn a_promotion_under_load_sends_no_commit_that_waited_for_the_synchronous_standby() {
+    let pair = Pair::of(OwnServer::start("pg18", &[]), STANDBY);
+    let (bed, mut admin) = (&pair.bed, pair.bed.admin());
+    bed.run("CREATE TABLE written (c bigint, n bigint, PRIMARY KEY (c, n))");
+    bed.kafka.create_topic(&bed.events(), 3, &[]);
+    let standby = "SELECT quote_ident(application_name) FROM pg_stat_replication";
+    let standby: String = admin.query_one(standby, &[]).unwrap().get(0);
+    let setting = format!("ALTER SYSTEM SET synchronous_standby_names = '{standby}'");
+    admin.batch_execute(&setting).unwrap();
+    admin.execute("SELECT pg_reload_conf()", &[]).unwrap();
+    let mut relay = pair.started();
+    pair.wait_in_step();
+    let writers: Vec<_> = (0..8).map(|c| write_until_the_end(&bed.postgres.app_url, c)).collect();
+    relay.wait_published(1000);
+    pair.standby.down();
+    relay.wait_not_ready("waits for a synchronous standby");
+    pair.standby.up();
+    relay.wait_ready();
+    relay.wait_published(relay.published() + 1000);
+    pair.standby.down();
+    relay.wait_not_ready("waits for a synchronous standby");
+    pair.primary.kill();
+    pair.standby.up();
+    let mut on_standby = connect(&pair.other().admin_url);
+    on_standby.execute("SELECT pg_promote()", &[]).unwrap();
+    let tried: u64 = writers.into_iter().map(|writer| writer.join().unwrap() + 1).sum();
+    let mut app = connect(&pair.other().app_url);
+    app.execute("INSERT INTO written VALUES (9, 0)", &[]).unwrap();
+    app.emit("outbox", &payload(9, 0));
+    let survived = app.query("SELECT c, n FROM written", &[]).unwrap();
+    let expected = BTreeSet::from_iter(survived.iter().map(|row| (row.get::<_, i64>(0), row.get::<_, i64>(1))));
+    assert!((expected.len() as u64) < tried, "the promotion has undone no commit");
+    let mut reader = bed.reader(&["events"]);
+    let found = reader.exactly(expected.len()).iter().map(|record| {
+        let value: Value = serde_json::from_slice(record.value.as_ref().unwrap()).unwrap();
+        (value["c"].as_i64().unwrap(), value["n"].as_i64().unwrap())
+    });
+    assert_eq!(BTreeSet::from_iter(found), expected);
+}
+
+#[test]
+#[ignore = "make test-all"]
 fn the_comparison_of_rows_goes_on_after_a_promotion_and_reports_only_a_hidden_row() {
     const INSERT: &str = "INSERT INTO events (aggregate_id, payload) VALUES ('k', '1')";
     let pair = Pair::in_step();

@@ -51,6 +51,7 @@ use super::pgoutput::encoding::{Encoding, TranscodedMessage, Transcoder};
 use super::pgoutput::{PgoutputMessage, decode};
 use super::publication::adoption::is_add_table_message_prefix;
 use super::start::same_log_check::{SameLogCheck, SameLogStatus, log_identity_marker_of_message};
+use super::stream::commit_wait::CommitGate;
 use super::stream::socket::BACKLOG_LAG;
 
 /// The maximum number of cached message prefixes. It bounds memory if an application keeps inventing new prefixes.
@@ -72,6 +73,7 @@ pub(crate) struct PgoutputAssembler {
     pub(crate) catalog_checked: Option<Lsn>,
     /// The moments that follow the events of the current batch. No message is processed until the stream takes them.
     pub(crate) moments: Vec<Moment>,
+    pub(crate) commits: CommitGate,
     /// `None` if the database is in UTF-8.
     transcoder: Option<Transcoder>,
     adoptions: TableAdoptionTracker,
@@ -147,6 +149,7 @@ impl PgoutputAssembler {
             catch_up: None,
             catalog_checked: None,
             moments: Vec::new(),
+            commits: CommitGate::default(),
             transcoder: None,
             adoptions: TableAdoptionTracker::default(),
             lookup: None,
@@ -443,6 +446,12 @@ impl PgoutputAssembler {
                     self.process_row_change(start, relation, parts(Operation::Truncate, None, None))?;
                 }
             }
+            PgoutputMessage::Begin { final_lsn, xid, .. }
+                if final_lsn >= self.position.base && self.commits.holds_back(xid) =>
+            {
+                self.lookup = Some(CatalogLookup::Snapshot);
+                self.deferred = Some((start, sent_us, received.clone()));
+            }
             PgoutputMessage::Begin {
                 final_lsn,
                 commit_time_us,
@@ -488,6 +497,10 @@ impl PgoutputAssembler {
                 }
             }
             LookupAnswer::Adoption { is_genuine } => self.adoptions.set_add_table_message_is_genuine(is_genuine),
+            LookupAnswer::Snapshot(snapshot) => {
+                let snapshot = snapshot.ok_or(PostgresError::Client(PostgresClientError::Closed))?;
+                self.commits.set_snapshot(snapshot);
+            }
         }
         match self.deferred.take() {
             Some((start, sent_us, payload)) => self.process_message(start, sent_us, &payload),

@@ -10,6 +10,7 @@ use crate::error::PostgresError;
 use crate::pgoutput::encoding::Character;
 use crate::pgoutput::relation::RelationName;
 use crate::publication::journal;
+use crate::stream::commit_wait::{TransactionSnapshot, query_snapshot};
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum CatalogLookup {
@@ -19,6 +20,8 @@ pub(crate) enum CatalogLookup {
     Characters(Vec<Character>),
     /// Whether the publication's owner wrote this transaction to add a table.
     Adoption { xid: u32 },
+    /// Asks which transactions have ended.
+    Snapshot,
 }
 
 /// The answer to the [`CatalogLookup`] of the same name.
@@ -30,6 +33,8 @@ pub(crate) enum LookupAnswer {
     Adoption {
         is_genuine: bool,
     },
+    /// `None` if the monitor's server is not that of the stream.
+    Snapshot(Option<TransactionSnapshot>),
 }
 
 /// A table's current catalog entry, which may be newer than the rows being read.
@@ -94,6 +99,7 @@ impl LookupRequest {
         self,
         control: &ControlConnection,
         publication: &str,
+        walsender_pid: i32,
     ) -> Result<(), (Self, PostgresError)> {
         let found = match &self.lookup {
             CatalogLookup::Table(relation) => query_catalog_entry(control, *relation, publication)
@@ -105,6 +111,7 @@ impl LookupRequest {
             CatalogLookup::Adoption { xid } => journal::journal_lists_transaction(control, publication, *xid)
                 .await
                 .map(|is_genuine| LookupAnswer::Adoption { is_genuine }),
+            CatalogLookup::Snapshot => query_snapshot(control, walsender_pid).await.map(LookupAnswer::Snapshot),
         };
         match found {
             Err(error) if error.recovery_action() == RecoveryAction::Retry => return Err((self, error)),

@@ -39,7 +39,7 @@ use super::error::PostgresError;
 use super::publication::adoption::TableAdopter;
 use super::publication::moments::SeenCatalog;
 use super::stream::starter::ReplicationStarter;
-use super::stream::synchronous;
+use super::stream::{commit_wait, synchronous};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// Under `run --dev`, a test waits for the rows of a new table.
@@ -60,6 +60,8 @@ pub(crate) struct PostgresObservation {
     /// The state of the server process that sends our stream.
     pub(crate) walsender: Option<WalsenderState>,
     pub(crate) shutting_down: bool,
+    /// `None` until the server of our walsender has answered.
+    pub(crate) has_synchronous_standbys: Option<bool>,
     pub(crate) slot_confirmed: Lsn,
     pub(crate) slot_restart: Lsn,
     /// `max_slot_wal_keep_size`; read only while confirmations need a new stream.
@@ -185,6 +187,8 @@ impl PostgresMonitor {
         let is_dev = self.starter.config.slot_kind.is_of_dev();
         let mut timer = interval(if is_dev { DEV_POLL_INTERVAL } else { POLL_INTERVAL });
         timer.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut setting_timer = interval(commit_wait::SETTING_INTERVAL);
+        setting_timer.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut stream = self.stream.clone();
         stream.mark_changed();
         let mut warned = None;
@@ -211,8 +215,9 @@ impl PostgresMonitor {
                         Some(xid) => check_catalog_for(xid, &control, observed, tables).await,
                         None => Ok(()),
                     };
+                    let pid = self.stream.borrow().pid;
                     let answered = match checked {
-                        Ok(()) => request.query_and_answer(&control, &self.starter.config.publication).await,
+                        Ok(()) => request.query_and_answer(&control, &self.starter.config.publication, pid).await,
                         Err(error) => Err((request, error)),
                     };
                     answered.map_err(|(request, error)| {
@@ -221,6 +226,7 @@ impl PostgresMonitor {
                     })
                 }
                 _ = timer.tick() => self.poll_server(&control, is_standby, observed, tables, &mut decoding).await,
+                _ = setting_timer.tick() => self.poll_synchronous_standbys(&control, observed).await,
             };
             if let Err(error) = result {
                 // The statement can fail on a connection that a shutdown has just ended.
@@ -252,6 +258,19 @@ impl PostgresMonitor {
             observed.send_modify(|observed| (observed.examined, observed.cleared) = (offered, offered));
         }
         *warned = warning;
+        Ok(())
+    }
+
+    async fn poll_synchronous_standbys(
+        &self,
+        control: &ControlConnection,
+        observed: &watch::Sender<PostgresObservation>,
+    ) -> Result<(), PostgresError> {
+        let pid = self.stream.borrow().pid;
+        let found = commit_wait::query_has_synchronous_standbys(control, pid).await?;
+        observed.send_if_modified(|observed| {
+            found.is_some() && std::mem::replace(&mut observed.has_synchronous_standbys, found) != found
+        });
         Ok(())
     }
 

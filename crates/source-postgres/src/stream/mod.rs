@@ -5,6 +5,7 @@
 //! for `wal_sender_timeout`. So a timer sends status updates while reading, while a batch waits for room, and after a
 //! stop until the last saved position is confirmed.
 
+pub(crate) mod commit_wait;
 mod confirm;
 mod frames;
 mod progress;
@@ -275,6 +276,9 @@ impl WalStream {
     /// Puts the catalog's latest state into the position. The comparison learns of its changes before a batch has that position.
     fn follow_catalog(&mut self, observed: &watch::Receiver<PostgresObservation>, log: &LogChannel) {
         let observed = observed.borrow();
+        if let Some(has_standbys) = observed.has_synchronous_standbys {
+            self.assembler.commits.has_synchronous_standbys = has_standbys;
+        }
         if let Some(revision) = observed.revision {
             self.assembler.record_publication_revision(revision);
         }
@@ -311,9 +315,15 @@ impl WalStream {
         log: &mut LogChannel,
         observed: &mut watch::Receiver<PostgresObservation>,
     ) -> Result<ControlFlow<WalStreamEnd>, PostgresError> {
-        let asking = self
-            .lookups
-            .request_lookup(lookup, self.assembler.xid_ahead_of_catalog());
+        let is_for_commit = lookup == CatalogLookup::Snapshot;
+        let pause = is_for_commit.then(|| self.note_wait_for_commit(log)).flatten();
+        let (lookups, xid) = (&self.lookups, self.assembler.xid_ahead_of_catalog());
+        let asking = async move {
+            if let Some(pause) = pause {
+                sleep(pause).await;
+            }
+            lookups.request_lookup(lookup, xid).await
+        };
         tokio::pin!(asking);
         let long = sleep(LONG_QUESTION);
         tokio::pin!(long);
@@ -413,6 +423,7 @@ impl WalStream {
     ) -> Result<(), PostgresError> {
         self.ask_permission_to_confirm(log);
         self.confirm_allowed_position(log, observed).await?;
+        self.assembler.commits.drop_snapshot();
         self.confirmations.recompute_is_restart_due(&observed.borrow());
         let silence = self.link.time_since_last_read();
         if silence >= REPLY_REQUEST_DELAY * 3 && !observed.borrow().is_walsender_alive(self.link.pid()) {
