@@ -69,7 +69,9 @@ fn an_auto_increment_column_is_the_event_id_unless_its_counter_can_restart(db: D
                 "{table}: {ids:?}"
             );
         } else {
-            assert_eq!(ids, ["1", "2"], "{table}");
+            // Each new table restarts the counter, which can add a suffix.
+            let numbers = ids.iter().filter_map(|id| id.split('-').next());
+            assert_eq!(Vec::from_iter(numbers), ["1", "2"], "{table}");
         }
     }
     // The table may be missing for a moment between its DROP and its CREATE.

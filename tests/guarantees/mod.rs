@@ -21,6 +21,7 @@ mod ordering;
 mod ordinary_year;
 mod outage;
 mod refill;
+mod restarted_counters;
 pub(crate) mod resume;
 mod several_sinks;
 mod shutdown;

@@ -17,6 +17,8 @@ pub struct Table {
     /// Whether the column [`Self::ID`] is a counter that gives different rows the same number. A source finds this out
     /// only for an outbox whose events would get their ids from that column by default.
     pub id_restarts: bool,
+    /// The suffix of the row's event id, if an earlier event may have had the same number.
+    pub id_generation: Option<i64>,
 }
 
 /// Whether a server compares the names of schemas and tables with or without regard to case.

@@ -242,5 +242,6 @@ fn describe_table(database: &str, collection: &str, fields: &[DecodedField<'_>])
         keyed: true,
         name_case: NameCase::Sensitive,
         id_restarts: false,
+        id_generation: None,
     })
 }

@@ -53,6 +53,7 @@ impl Source for MysqlSource {
                 identity: Arc::clone(request.identity),
                 options: request.options,
                 accepted: request.accepted.clone(),
+                looked_ahead: request.looked_ahead.clone(),
                 report: request.report.clone(),
             };
             reader.run(log).await

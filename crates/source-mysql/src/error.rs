@@ -303,15 +303,15 @@ pub enum MysqlError {
     #[remedy("if `galera_node` was written for another cluster, change or remove it")]
     OtherNode { found: String, expected: String },
     #[error(
-        "transaction {transaction} rolled back rows at {place}, but {events} of its events are published already, \
-         because the transaction is too large to buffer"
+        "transaction {transaction} is read a second time, because it is too large to buffer and may have undone rows"
+    )]
+    ReadAgain { transaction: String },
+    #[error(
+        "the transaction at {place} has inserted a row into `{table}` and then changed its event, but that event is \
+         published already, because the transaction is too large to buffer"
     )]
     #[remedy("{}", self.remedies())]
-    RolledBack {
-        transaction: String,
-        place: BinlogCoordinates,
-        events: u64,
-    },
+    LateUpdate { table: String, place: BinlogCoordinates },
     #[error(
         "XA transaction {xid} and the other prepared XA transactions together hold more than {limit} bytes of events, \
          which is the most that tailpost buffers"
@@ -380,12 +380,13 @@ impl DatabaseError for MysqlError {
                 Fault::gap(GapKind::OtherLog)
             }
             Self::RenamedOutbox(_) => RowInRenamedOutbox::FAULT,
+            Self::ReadAgain { .. } => Fault::new(RecoveryAction::RetryWhenThereIsRoom),
             Self::StatementForm { .. }
             | Self::RowIncomplete { .. }
             | Self::Upsert { .. }
             | Self::PartialUpdate { .. }
             | Self::KeyForm { .. }
-            | Self::RolledBack { .. }
+            | Self::LateUpdate { .. }
             | Self::XaTooLarge { .. }
             | Self::Incident { .. }
             | Self::Fragments { .. }
@@ -504,12 +505,11 @@ impl DatabaseError for MysqlError {
                      in files that it has purged are lost",
                 )
                 .with_advice(REUSED_IDS),
-            Self::RolledBack { .. } => remedies
+            Self::LateUpdate { .. } => remedies
+                .with_advice("let the application insert each row with its final values, or use smaller transactions")
                 .with_accept_gap(
-                    "check which events were published, then start once with --accept-gap to continue after the \
-                     transaction",
-                )
-                .with_advice("do not write to non-transactional tables in such large transactions"),
+                    "then start once with --accept-gap, and send the rows of that transaction again with `tailpost replay`",
+                ),
             Self::RenamedOutbox(error) => error.remedies(),
             Self::XaTooLarge { .. } => remedies
                 .with_accept_gap(

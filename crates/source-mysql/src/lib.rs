@@ -22,7 +22,7 @@ mod table_access;
 use std::sync::Arc;
 
 pub use adapter::MysqlSource;
-use assemble::{AssemblerOptions, BinlogAssembler, UpsertGuard};
+use assemble::{AssemblerOptions, BinlogAssembler};
 use connection::server::Flavor;
 pub use error::MysqlError;
 use monitor::MysqlMonitor;
@@ -36,7 +36,7 @@ use tailpost_config as config;
 use tailpost_core::position::Position;
 use tailpost_core::row::NameCase;
 use tailpost_core::scope::Scope;
-use tailpost_source::contract::AcceptedGapEnd;
+use tailpost_source::contract::{AcceptedGapEnd, LookedAhead};
 use tailpost_source::ownership::EarlierRun;
 use tailpost_source::select::ChangeSelector;
 use tailpost_source::table_coverage::renamed_outboxes::{RenamedOutboxes, RenamedRowPolicy};
@@ -57,6 +57,7 @@ struct BinlogReader {
     identity: Arc<PipelineIdentity>,
     options: SourceOptions,
     accepted: AcceptedGapEnd,
+    looked_ahead: LookedAhead,
     report: TableCoverageReport,
 }
 
@@ -146,10 +147,8 @@ impl BinlogReader {
         // The pipeline reads the binlog again that it reads beside a backfill.
         assembler.reports_moments = comparison.is_active() || is_diverted && !self.identity.is_temporary_reader();
         assembler.outbox_fields = self.config.outbox_fields.clone();
-        assembler.upserts = (!is_diverted && !self.identity.is_temporary_reader()).then(|| UpsertGuard {
-            report: self.report.clone(),
-            fields: self.config.outbox_fields.clone(),
-        });
+        assembler.coverage = (!is_diverted && !self.identity.is_temporary_reader()).then(|| self.report.clone());
+        assembler.looked_ahead = self.looked_ahead.clone();
         let awaits_gtids = assembler.uses_file_position() && facts.flavor == Flavor::Mysql && gtid_switch.is_none();
         assembler.schedule_switch_to_gtids(gtid_switch);
         if let Some(seeds) = seeds {

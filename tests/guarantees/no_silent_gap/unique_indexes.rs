@@ -57,7 +57,8 @@ fn an_index_that_allows_one_waiting_row_refuses_the_start_until_it_is_dropped_or
 
 over_each!(any_other_index_without_the_events_id_is_named_and_stops_nothing: postgres, mysql, #[ignore] mariadb);
 fn any_other_index_without_the_events_id_is_named_and_stops_nothing(db: Db) {
-    let mut statements = "CREATE UNIQUE INDEX coalesces ON outbox (aggregate_id, version); \
+    let mut statements = "CREATE UNIQUE INDEX coalesces ON outbox (aggregate_id, event_type); \
+        CREATE UNIQUE INDEX with_version ON outbox (aggregate_id, version); \
         CREATE UNIQUE INDEX of_many_waiting ON outbox (aggregate_id, sent_at); CREATE UNIQUE INDEX with_id ON outbox (id, status)"
         .to_owned();
     if db == Db::Postgres {
@@ -76,7 +77,11 @@ fn any_other_index_without_the_events_id_is_named_and_stops_nothing(db: Db) {
         "{told}"
     );
     let mut relay = bed.relay(&for_table());
-    assert!(!relay.checked(0, &[INDEX]).contains("with_id"));
+    let checked = relay.checked(0, &[INDEX]);
+    assert!(
+        !checked.contains("with_id") && !checked.contains("with_version"),
+        "{checked}"
+    );
     relay.start_ready();
 
     // A running pipeline cannot refuse an index, so it raises an alert.
@@ -113,4 +118,61 @@ fn an_upsert_that_replaces_a_payload_halts_and_other_updates_do_not(db: Db) {
     assert_eq!(bed.values(3), ["1", "2", "3"]);
     relay.run_once_with(&["--accept-gap"]);
     assert_eq!(bed.values(4), ["1", "2", "3", "5"]);
+}
+
+over_each!(an_update_changes_its_event_only_in_the_inserting_transaction: mysql, mariadb);
+fn an_update_changes_its_event_only_in_the_inserting_transaction(db: Db) {
+    let bed = bed_with(db, "CREATE UNIQUE INDEX with_version ON outbox (aggregate_id, version)");
+    let insert =
+        |version: u32| format!("INSERT INTO outbox (aggregate_id, version, payload) VALUES ('k', {version}, '0')");
+    let update =
+        |version: u32, payload: &str| format!("UPDATE outbox SET payload = '{payload}' WHERE version = {version}");
+    let mut relay = bed.relay(&for_table());
+    relay.run_once();
+    let statements = [
+        "BEGIN".to_owned(),
+        insert(1),
+        insert(2),
+        update(2, "9"),
+        update(1, "1"),
+        update(2, "2"),
+        "SAVEPOINT a; CREATE TEMPORARY TABLE scratch (i int)".to_owned(),
+        update(2, "8"),
+        "ROLLBACK TO a; COMMIT".to_owned(),
+        update(1, "7"),
+        "BEGIN".to_owned(),
+        insert(3),
+        update(3, "3"),
+        update(3, "{}"),
+        "DELETE FROM outbox; COMMIT".to_owned(),
+    ];
+    bed.app().run(&statements.join("; "));
+    relay.run_once();
+    assert_eq!(bed.values(3), ["1", "2", "3"]);
+
+    let as_debezium = for_table().edit("raw_payload: true", "raw_payload: true, column_formats: debezium");
+    relay.rewrite(&bed.fill(&as_debezium));
+    bed.app()
+        .run(&format!("BEGIN; {}; {}; COMMIT", insert(4), update(4, "4")));
+    relay.run_once();
+    assert_eq!(bed.values(4)[3], "0");
+}
+
+#[test]
+fn a_transaction_that_is_too_large_to_buffer_halts_only_if_it_changes_a_sent_event() {
+    let bed = bed_with(Db::Mariadb, "SELECT 1");
+    let mut relay = bed.relay(&for_table());
+    relay.run_once();
+    let insert = "INSERT INTO outbox (aggregate_id, payload) SELECT 'k', repeat('1', 60000) FROM seq_1_to_150";
+    bed.app()
+        .run(&format!("BEGIN; {insert}; UPDATE outbox SET status = 'READY'; COMMIT"));
+    relay.run_once();
+    bed.app().run(&format!(
+        "BEGIN; {insert}; UPDATE outbox SET payload = '2' WHERE status = 'NEW'; COMMIT"
+    ));
+    for _ in 0..2 {
+        relay.start();
+        relay.wait_halted(&["changed its event", "--accept-gap"]);
+    }
+    relay.run_once_with(&["--accept-gap"]);
 }

@@ -20,6 +20,15 @@ scenario!(a_purge_and_rebuilds_in_place: mysql, #[ignore] mariadb; COUNTER; [
     Sql("CREATE TABLE IF NOT EXISTS outbox (id int PRIMARY KEY)"),
 ]);
 
+scenario!(the_counter_is_restarted: #[ignore] mysql, #[ignore] mariadb; COUNTER; [
+    Sql("TRUNCATE outbox"),
+    Comparison,
+    Stop,
+    Sql("DELETE FROM outbox; ALTER TABLE outbox AUTO_INCREMENT = 2"),
+    Sql("CREATE TABLE fresh LIKE outbox; RENAME TABLE outbox TO gone, fresh TO outbox; DROP TABLE gone"),
+    Start,
+]);
+
 scenario!(partitions_are_reorganised_dropped_and_exchanged: #[ignore] mysql, #[ignore] mariadb;
 Outbox::new("CREATE TABLE outbox (id int AUTO_INCREMENT PRIMARY KEY, <columns>, <created_at>) PARTITION BY RANGE (id)
              (PARTITION p1 VALUES LESS THAN (3), PARTITION rest VALUES LESS THAN MAXVALUE)");

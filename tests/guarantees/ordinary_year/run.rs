@@ -241,6 +241,11 @@ impl Run {
                 );
             }
         }
+        assert_eq!(
+            BTreeSet::from_iter(ids.values()).len(),
+            ids.len(),
+            "an id is reused: {ids:?}"
+        );
         let arrived = BTreeSet::from_iter(ids.into_keys());
         let wrong = Vec::from_iter(arrived.symmetric_difference(&self.application.committed));
         assert!(

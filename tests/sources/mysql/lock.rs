@@ -8,7 +8,7 @@ use tailpost_config as config;
 use tailpost_config::ProcessEnvironment;
 use tailpost_core::batch::LogBatch;
 use tailpost_facts::{PipelineHandles, SourceHandle};
-use tailpost_source::contract::{AcceptedGapEnd, Source, StreamRequest};
+use tailpost_source::contract::{AcceptedGapEnd, LookedAhead, Source, StreamRequest};
 use tailpost_source::{
     BatchSender, CheckpointRequest, CheckpointResponder, LogChannel, PipelineIdentity, RecoveryOverride, SourceError,
     SourceOptions, StartPositionSource, TableCoverageReport,
@@ -78,6 +78,7 @@ impl Bench {
                 report: &TableCoverageReport::default(),
                 refused: None,
                 accepted: &AcceptedGapEnd::default(),
+                looked_ahead: &LookedAhead::default(),
                 lock: &mut None,
             };
             source.stream(request, &mut log).await

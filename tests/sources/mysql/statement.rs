@@ -295,38 +295,25 @@ fn rolled_back_rows_never_arrive(db: Db) {
 }
 over_each!(rolled_back_rows_never_arrive: #[ignore] mysql, #[ignore] mariadb);
 
-/// Rows that were handed over before the rollback was seen cannot be recalled, so the relay can only report them.
 #[test]
-#[ignore = "make test-all"]
-fn a_rollback_too_large_to_buffer_halts_until_the_gap_is_accepted() {
+fn no_rolled_back_row_arrives_from_a_transaction_that_is_too_large_to_buffer() {
     let (bed, mut relay, _server) = own(Db::Mariadb, "");
     let mut app = bed.app();
     app.run("ALTER TABLE outbox ADD COLUMN pad LONGTEXT").unwrap();
-    relay.start();
-    relay.wait_ready();
-    insert(&mut app, 1);
-    let row = "(2, REPEAT('x', 1000000))";
+    relay.start_ready();
+    let large = |payload: u32| {
+        let row = format!("({payload}, REPEAT('x', 1000000))");
+        format!("INSERT INTO outbox (payload, pad) VALUES {}", vec![row; 10].join(", "))
+    };
+    let (kept, undone, last) = (large(1), large(100), large(2));
     app.run(&format!(
-        "BEGIN; INSERT INTO outbox (payload, pad) VALUES {}; CREATE TEMPORARY TABLE scratch (i INT); ROLLBACK",
-        vec![row; 20].join(", ")
+        "BEGIN; {undone}; CREATE TEMPORARY TABLE scratch (i INT); ROLLBACK;
+         BEGIN; {kept}; SAVEPOINT a; {undone}; DROP TEMPORARY TABLE scratch; ROLLBACK TO a; {last}; COMMIT"
     ))
     .unwrap();
     insert(&mut app, 3);
-    relay.wait_halted(&["rolled back rows", "published already", "--accept-gap"]);
-    relay.start();
-    relay.wait_halted(&["rolled back rows", "--accept-gap"]);
-    relay.start_with(&["--accept-gap", "--once"]);
-    assert_eq!(relay.wait_exit(DEADLINE), 0, "{}", relay.log());
-    let mut reader = bed.reader(&["events"]);
-    let of = |value: &str, records: &[crate::support::kafka::Record]| {
-        records
-            .iter()
-            .filter(|record| record.value_text() == Some(value))
-            .count()
-    };
-    let records = reader.all();
-    assert_eq!((of("1", records), of("3", records)), (1, 1));
-    assert!(of("2", records) <= 20, "{}", of("2", records));
+    assert_eq!(bed.values(21), [["1"; 10].as_slice(), &["2"; 10], &["3"]].concat());
+    assert_eq!(relay.metric("tailpost_restarts_total", &[]), 0.0);
 }
 
 fn ddl_and_admin_statements_between_events_do_not_disturb_delivery(db: Db) {

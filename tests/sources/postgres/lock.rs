@@ -11,7 +11,7 @@ use tailpost_core::event::Change;
 use tailpost_core::position::Checkpoint;
 use tailpost_core::report::{Failure, RecoveryAction};
 use tailpost_facts::{PipelineHandles, SourceHandle};
-use tailpost_source::contract::{AcceptedGapEnd, Source, StreamRequest};
+use tailpost_source::contract::{AcceptedGapEnd, LookedAhead, Source, StreamRequest};
 use tailpost_source::{
     BatchSender, CheckpointRequest, CheckpointResponder, LogChannel, PipelineIdentity, RecoveryOverride, SourceError,
     SourceOptions, StartPositionSource, TableCoverageReport,
@@ -88,6 +88,7 @@ fn connect(
             report: &TableCoverageReport::default(),
             refused: None,
             accepted: &AcceptedGapEnd::default(),
+            looked_ahead: &LookedAhead::default(),
             lock: &mut None,
         };
         let result = source.stream(request, &mut log).await;

@@ -48,6 +48,7 @@ struct ProcessorFields {
     layout_options: LayoutOptions,
     id: EventIdField,
     permits_unique_indexes: bool,
+    follows_debezium: bool,
     time_column: Option<FieldNames>,
     time_form: TimeFormat,
 }
@@ -116,6 +117,7 @@ impl OutboxFields {
             time_form: outbox.timestamp_unit_and_zone(),
             id: outbox.columns.event_id.clone(),
             permits_unique_indexes: outbox.permits_unique_indexes,
+            follows_debezium: outbox.column_formats.is_some(),
             time_column: match outbox.layout {
                 Some(layout) => layout.time_column().map(FieldNames::from),
                 None => outbox.columns.timestamp.as_ref().map(|column| column.name.clone()),
@@ -162,6 +164,12 @@ impl OutboxFields {
     pub fn permits_updates(&self, case: NameCase, schema: &str, name: &str) -> bool {
         self.processor_for_table(case, schema, name)
             .is_some_and(|processor| processor.permits_unique_indexes)
+    }
+
+    /// Whether an UPDATE in the transaction that has inserted a row changes its event. Debezium sends the inserted values.
+    pub fn updates_change_events(&self, table: &Table) -> bool {
+        self.processor_for_table(table.name_case, &table.schema, &table.name)
+            .is_some_and(|processor| !processor.follows_debezium)
     }
 
     /// The fields that the pipeline file names. A name with a colon is left out, because it may be a misspelt prefix.

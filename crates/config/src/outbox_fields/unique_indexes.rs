@@ -74,7 +74,7 @@ impl OutboxFields {
                     .written_names()
                     .is_some_and(|names| names.all().any(|name| column_names_match_loosely(name, column)))
         };
-        !index.has_generated_id && !index.columns.iter().any(is_id)
+        !index.has_generated_id && !index.columns.iter().any(is_id) && !index.spares_new_events()
     }
 
     /// A problem for each index that can swallow events.
@@ -90,8 +90,7 @@ impl OutboxFields {
         };
         let judge = |index: &UniqueIndex| {
             let UniqueIndex { name, drop_sql, .. } = index;
-            let mark = table.columns.iter().find(|column| is_of_poller(index, column));
-            match mark.filter(|_| !index.spares_new_events()) {
+            match table.columns.iter().find(|column| is_of_poller(index, column)) {
                 Some(column) => table.build_column_problem(
                     Severity::RefusesStart,
                     diagnosis!(

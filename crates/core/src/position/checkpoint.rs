@@ -9,7 +9,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::Value;
 
 use super::{
-    BackfillPosition, ComparedOutboxes, EventPosition, Horizon, Horizons, InRowPosition, MongodbPosition,
+    BackfillPosition, ComparedOutboxes, EventPosition, Horizon, Horizons, IdCounters, InRowPosition, MongodbPosition,
     MysqlPosition, Position, PostgresPosition, ReaderIdentity, RecentOutboxes,
 };
 
@@ -36,6 +36,8 @@ pub struct History {
     /// The last rows of the outboxes. They can include rows after the position.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub recent_rows: Option<Arc<RecentOutboxes>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub id_counters: Option<Arc<IdCounters>>,
 }
 
 impl Checkpoint {

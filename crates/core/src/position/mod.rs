@@ -10,6 +10,7 @@ mod compared;
 mod first_run;
 mod furthest;
 mod horizon;
+mod id_counters;
 mod landmark;
 mod mongodb;
 mod mysql;
@@ -31,6 +32,7 @@ pub use compared::{
 };
 pub use first_run::{FirstRun, OutboxHistory, RetentionWindow};
 pub use horizon::{HighestKeys, Horizon, Horizons, RefilledOutbox, RowsBeforeGap};
+pub use id_counters::{IdCounter, IdCounters, IdGeneration};
 pub use landmark::Landmark;
 pub use mongodb::{
     ClusterTime, MongodbEventPosition, MongodbIdentity, MongodbPosition, OplogLandmark, ParseClusterTimeError,

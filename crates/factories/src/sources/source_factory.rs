@@ -5,9 +5,9 @@ use std::sync::Arc;
 use futures_util::future::BoxFuture;
 use tailpost_backfill::{Backfill, BeforeHalt, DecidedRefill, GapResponse, Rows, respond_to_halt};
 use tailpost_config::SourceConfig;
-use tailpost_core::report::Failure;
+use tailpost_core::report::{Failure, RecoveryAction};
 use tailpost_source::backfill_plan::{BackfillPlan, BackfillPurpose};
-use tailpost_source::contract::{AcceptedGapEnd, StreamRequest};
+use tailpost_source::contract::{AcceptedGapEnd, LookedAhead, StreamRequest};
 use tailpost_source::{
     LogChannel, PipelineIdentity, RecoveryOverride, SourceError, SourceOptions, TableCoverageReport,
 };
@@ -21,6 +21,7 @@ pub struct SourceFactory {
     rows: Box<dyn Rows>,
     identity: Arc<PipelineIdentity>,
     accepted: AcceptedGapEnd,
+    looked_ahead: LookedAhead,
     report: TableCoverageReport,
     backfill: Arc<BackfillPlan>,
 }
@@ -32,6 +33,7 @@ impl SourceFactory {
             rows: rows_of(source),
             identity: Arc::new(identity),
             accepted: AcceptedGapEnd::default(),
+            looked_ahead: LookedAhead::default(),
             report: TableCoverageReport::default(),
             backfill: Arc::new(BackfillPlan {
                 source: source.clone(),
@@ -151,6 +153,7 @@ impl SourceFactory {
                     report: &self.report,
                     refused,
                     accepted: &self.accepted,
+                    looked_ahead: &self.looked_ahead,
                     lock,
                 };
                 let left_out = log.batches.left_out.clone();
@@ -162,8 +165,17 @@ impl SourceFactory {
                 streamed
             };
             let (streamed, backfilled) = tokio::join!(streaming, Box::pin(backfill.run(&*self.rows)));
-            if !backfilled.restore_log_channel(log, streamed)? {
-                return Ok(());
+            let is_second_reading_due = self.looked_ahead.take_is_second_reading_due();
+            match backfilled.restore_log_channel(log, streamed) {
+                Ok(true) => {}
+                Err(error)
+                    if is_second_reading_due && error.recovery_action() == RecoveryAction::RetryWhenThereIsRoom =>
+                {
+                    self.identity.note_use_of_flag(log.batches.last_sent_position());
+                    (options.recovery, options.again) = (RecoveryOverride::Nothing, true);
+                    continue;
+                }
+                ended => return ended.map(drop),
             }
             if self.backfill.replay_settings().is_some() {
                 log.batches.close();

@@ -98,6 +98,7 @@ impl Event {
             keyed: true,
             name_case: Default::default(),
             id_restarts: false,
+            id_generation: None,
         };
         let values = cells
             .map(|cell| cell.map_or(CellValue::Null, |text| CellValue::Text(text.into())))

@@ -29,6 +29,8 @@ pub(super) struct RowChangeMetadata {
     ignores_case: bool,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     id_restarts: bool,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    id_generation: Option<i64>,
     columns: Vec<StoredColumn>,
     /// The type of each column. Earlier versions stored none.
     #[serde(default)]
@@ -111,6 +113,7 @@ impl RowChangeMetadata {
             keyed: table.keyed,
             ignores_case: table.name_case == NameCase::Insensitive,
             id_restarts: table.id_restarts,
+            id_generation: table.id_generation,
             columns: columns
                 .map(|column| StoredColumn(column.name.clone(), column.kind, column.key))
                 .collect(),
@@ -146,6 +149,7 @@ impl RowChangeMetadata {
             keyed: false,
             ignores_case: false,
             id_restarts: false,
+            id_generation: None,
             columns: members
                 .map(|(name, written)| StoredColumn(name, guess_column_kind(written), false))
                 .collect(),
@@ -184,6 +188,7 @@ impl RowChangeMetadata {
                 columns: columns.collect(),
                 keyed: self.keyed,
                 id_restarts: self.id_restarts,
+                id_generation: self.id_generation,
                 name_case: if self.ignores_case {
                     NameCase::Insensitive
                 } else {

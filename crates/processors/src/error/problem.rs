@@ -201,6 +201,13 @@ pub enum EventProblem {
     Updated { on_update: OnUpdate },
 
     #[error(
+        "the outbox's counter was restarted, so an earlier event had this event's id. With `headers_as: json` the id must \
+         stay a number, and consumers would drop the event as a duplicate"
+    )]
+    #[remedy("set `headers_as: text` in the outbox processor, so that tailpost can add a suffix to such ids")]
+    ReusedId,
+
+    #[error(
         "no outbox processor handles this event: expected a processor whose `tables` match it, or a processor \
          without `tables`"
     )]
@@ -389,6 +396,7 @@ impl EventProblem {
             | Self::FilterFieldNotLogged { .. }
             | Self::MaskMissed { .. }
             | Self::NoNewRow
+            | Self::ReusedId
             | Self::Unreadable { .. }
             | Self::KeyNotLogged { .. }
             | Self::Unmaskable { .. }

@@ -171,6 +171,13 @@ impl<'a> OutboxChange<'a> {
         }
     }
 
+    fn id_generation(self) -> Option<i64> {
+        match self {
+            Self::Message(_) => None,
+            Self::Insert(row) => row.table.id_generation,
+        }
+    }
+
     pub(super) fn from_event(event: &'a ChangeEvent) -> Option<Self> {
         match &event.change {
             _ if event.selection != SelectedAs::Outbox => None,
@@ -473,6 +480,7 @@ impl OutboxProcessor {
             self.require_whole_message(event, message, &fields)?;
         }
         self.due_time.require_due(event, &fields, &self.mapping.names)?;
+        self.mapping.require_room_for_generation(change)?;
         let decoded = self.mapping.decode_payload(payload)?;
         let payload = decoded.as_ref().map_or(payload, FieldValue::Binary);
         let text = |slot| self.mapping.field_text(&fields, slot);

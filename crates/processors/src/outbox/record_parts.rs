@@ -320,6 +320,10 @@ impl RecordMapping {
             (Some(slot), _) => self.join_event_id(slot, &text)?.map(|id| (None, FieldText::Made(id))),
             (None, _) => None,
         };
+        let event_id = match (event_id, change.id_generation()) {
+            (Some((_, id)), Some(generation)) => Some((None, FieldText::Made(format!("{}-{generation}", id.as_str())))),
+            (event_id, _) => event_id,
+        };
         let mut texts = StandardFieldTexts {
             event_id,
             aggregate_type: text(self.columns.aggregate_type)?,
@@ -369,6 +373,15 @@ impl RecordMapping {
             }
         }
         Ok(Some(parts.join(":")))
+    }
+
+    /// Refuses a reused number if the id's header has a type, because a suffix would change that type.
+    pub(super) fn require_room_for_generation(&self, change: OutboxChange<'_>) -> Result<(), EventProblem> {
+        let is_typed = self.headers.event_id.is_some() && self.headers.form == HeaderEncoding::Json;
+        if change.id_generation().is_some() && is_typed && self.columns.event_id_scope.is_empty() {
+            return Err(EventProblem::ReusedId);
+        }
+        Ok(())
     }
 
     /// The check for `strict`: aggregate type, aggregate id and event type must not be missing or empty.

@@ -212,6 +212,7 @@ pub(crate) fn table(name: &str, columns: &[(&str, ColumnKind)]) -> Arc<Table> {
         name_case: Default::default(),
         keyed: true,
         id_restarts: false,
+        id_generation: None,
     })
 }
 

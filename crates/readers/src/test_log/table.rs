@@ -60,6 +60,7 @@ impl DeclaredTable {
             keyed,
             name_case: NameCase::Sensitive,
             id_restarts: written.id_restarts,
+            id_generation: None,
         });
         let declared = Self {
             table,

@@ -13,6 +13,7 @@ use tailpost_core::skip::SkipReason;
 use tailpost_table_access::comparison::Moment;
 
 use super::columns::TableWithPlan;
+use super::event_buffer::EVENT_BYTES;
 use super::open_transaction::OpenTransaction;
 use super::tables::SYSTEM_SCHEMAS;
 use super::{BinlogAssembler, LoggedStatement};
@@ -32,7 +33,10 @@ impl BinlogAssembler {
                 return self.commit_or_roll_back_xa(group, &xid, true);
             }
             Statement::XaRollback(xid) => return self.commit_or_roll_back_xa(group, &xid, false),
-            Statement::Rollback => return self.roll_back_transaction(group),
+            Statement::Rollback => {
+                self.roll_back_transaction(&group);
+                return Ok(());
+            }
             Statement::Other if !group.done => self.track_schema_changes(header, query),
             Statement::Change { verb, ref target } if !group.done => {
                 self.report_logged_statement(&group, verb, target.as_ref(), &query.schema);
@@ -42,10 +46,9 @@ impl BinlogAssembler {
         let ends = self.track_statement_and_detect_end(&mut group, statement);
         // Keep the transaction open after an error too, so that the position records how far it was read.
         if matches!(ends, Ok(true)) {
-            self.commit_transaction(group);
-        } else {
-            self.group = Some(group);
+            return self.commit_transaction(group);
         }
+        self.group = Some(group);
         ends.map(drop)
     }
 
@@ -66,12 +69,14 @@ impl BinlogAssembler {
                 Ok(false)
             }
             Statement::Savepoint(name) => {
-                self.held.add_savepoint(name);
+                self.held.add_savepoint(name, group.parts.add_savepoint());
+                if self.held.has_emitted_events() && group.parts.needs_first_reading() {
+                    self.begin_first_reading(group);
+                }
                 Ok(false)
             }
             Statement::RollbackTo(name) => {
-                let undone = self.held.roll_back_to(&name);
-                self.fail_if_sent_rows_rolled_back(group, undone)?;
+                group.parts.roll_back_to(self.held.roll_back_to(Some(&name)));
                 Ok(false)
             }
             Statement::ReleaseSavepoint | Statement::XaEnd(_) => Ok(false),
@@ -120,12 +125,15 @@ impl BinlogAssembler {
         if selection == SelectedAs::Outbox && operation != Operation::Insert {
             return self.skip_or_emit_outbox_non_inserts(group, table, &rows);
         }
+        let body_bytes = rows.body.len();
         let walk = RowIterator::new(plan, rows.head.kind, rows.body);
         let mut walk = walk.map_err(|source| self.unreadable_row_error(group, name, source))?;
         let ahead = walk.skip_rows(group.already_processed_rows_to_skip(name));
         let ahead = ahead.map_err(|source| self.unreadable_row_error(group, name, source))?;
         group.assign_row_numbers(name, ahead);
-        self.held.add_already_processed_row_count(ahead);
+        if ahead > 0 {
+            group.bytes_sent_earlier += body_bytes + usize::try_from(ahead).unwrap_or(0) * EVENT_BYTES;
+        }
         let mut index = u32::try_from(ahead).unwrap_or(u32::MAX).saturating_add(first_index);
         let mut differences = 0_u64;
         walk.enable_raw_bytes_fallback();
@@ -211,14 +219,8 @@ impl BinlogAssembler {
         let count = count.map_err(|source| self.unreadable_row_error(group, name, source))?;
         match self.tables.outbox_operation_skip_reason(operation) {
             Some(reason) => {
-                let is_new_update = operation == Operation::Update
-                    && !group.is_skipped
-                    && group.already_processed_rows_to_skip(name) < count
-                    && !self.may_skip_unreadable_changes();
-                let guard = self.upserts.as_ref().filter(|_| is_new_update);
-                if let Some(index) = guard.and_then(|guard| guard.find_index(table, rows)) {
-                    let (table, place) = (name.to_string(), self.place.clone());
-                    return Err(MysqlError::Upsert { table, index, place });
+                if operation == Operation::Update && !group.skips_rows() {
+                    self.follow_updates(group, table, rows)?;
                 }
                 self.skip_rows(group, name, count, reason);
                 Ok(())
@@ -289,7 +291,6 @@ impl BinlogAssembler {
     ) -> Result<(), MysqlError> {
         let ahead = group.already_processed_rows_to_skip(name).min(count);
         group.assign_row_numbers(name, ahead);
-        self.held.add_already_processed_row_count(ahead);
         for index in ahead..count {
             let index = u32::try_from(index).unwrap_or(u32::MAX);
             self.push_change(
@@ -317,7 +318,7 @@ impl BinlogAssembler {
         else {
             return Ok(());
         };
-        if group.is_skipped {
+        if group.skips_rows() {
             self.held.count_skipped(SkipReason::RolledBack, 1);
             return Ok(());
         }
@@ -342,12 +343,16 @@ impl BinlogAssembler {
             }
             // Skip the whole XA transaction, including its remaining rows. They are counted as rolled back.
             group.is_skipped = true;
-            let _ = self.held.roll_back();
+            self.held.roll_back_to(None);
             tracing::warn!(xid = %xid, transaction = %group.id, "skipped the rows of an XA transaction because of --accept-gap: the transaction is too large to \
                  buffer");
         } else if self.held.memory_bytes() > self.options.max_held_bytes || self.held.has_emitted_events() {
-            self.add_buffered_bytes_to_batch_size();
-            self.held.drain_into(&mut self.events, &mut self.skipped);
+            if group.parts.needs_first_reading() {
+                self.begin_first_reading(group);
+            } else {
+                self.add_buffered_bytes_to_batch_size();
+                self.held.drain_into(&mut self.events, &mut self.skipped);
+            }
         }
         Ok(())
     }
@@ -388,7 +393,6 @@ impl BinlogAssembler {
         }
         if group.already_processed_rows_to_skip(table) > 0 {
             group.assign_row_numbers(table, 1);
-            self.held.add_already_processed_row_count(1);
             return true;
         }
         false
@@ -508,6 +512,12 @@ impl BinlogAssembler {
     /// Handles TRUNCATE, which the server always logs as a statement.
     fn push_truncate_if_selected(&mut self, group: &mut OpenTransaction, table: &TableName) -> Result<(), MysqlError> {
         let selection = self.tables.role_of_named_table(table).filter(|_| !group.done);
+        if selection == Some(SelectedAs::Outbox) && self.reports_moments {
+            self.notices.moments.push(Moment::Emptied {
+                table: table.to_string(),
+                place: self.place.log_coordinates(),
+            });
+        }
         match selection {
             Some(selection) => self.push_change_without_rows(group, selection, table, Operation::Truncate),
             None => Ok(()),
@@ -613,6 +623,7 @@ fn table_without_columns(schema: &str, name: &str, name_case: NameCase) -> Arc<T
         name_case,
         keyed: false,
         id_restarts: false,
+        id_generation: None,
     })
 }
 

@@ -16,12 +16,13 @@ mod columns;
 pub(crate) mod event_buffer;
 mod gtid_switch;
 mod large_event;
+mod look_ahead;
 mod open_transaction;
 pub(crate) mod tables;
 #[cfg(test)]
 mod tests;
 mod transaction;
-mod upserts;
+mod updates;
 mod xa;
 
 use std::collections::VecDeque;
@@ -43,7 +44,9 @@ use tailpost_core::event::ChangeEvent;
 use tailpost_core::position::{BinlogCoordinates, FileMark, History, MysqlBase, MysqlPosition, Position};
 use tailpost_core::skip::SkipCounts;
 use tailpost_gtid::{GtidSet, MariadbGtids};
+use tailpost_source::TableCoverageReport;
 use tailpost_source::channel::read_rows::ReadRows;
+use tailpost_source::contract::LookedAhead;
 use tailpost_source::select::ChangeSelector;
 use tailpost_source::table_coverage::renamed_outboxes::RenamedOutboxes;
 use tailpost_table_access::comparison::Moment;
@@ -53,7 +56,6 @@ pub(crate) use self::change::rows_kind_to_operation;
 pub(crate) use self::columns::PendingTableLookup;
 pub(crate) use self::gtid_switch::GtidSwitch;
 use self::large_event::LargeRows;
-pub(crate) use self::upserts::UpsertGuard;
 use super::error::MysqlError;
 use super::history::SchemaTracker;
 use super::sql::statement::TableName;
@@ -102,7 +104,8 @@ pub(crate) struct BinlogAssembler {
     pub(crate) reports_moments: bool,
     pub(crate) outbox_fields: OutboxFields,
     /// `None` unless the reader is a pipeline.
-    pub(crate) upserts: Option<UpsertGuard>,
+    pub(crate) coverage: Option<TableCoverageReport>,
+    pub(crate) looked_ahead: LookedAhead,
     /// Whether an XA transaction had a statement without its rows. Those rows appear only at its commit.
     has_xa_statement: bool,
     /// The GTIDs that were read while the position was still a file and an offset.
@@ -208,7 +211,8 @@ impl BinlogAssembler {
             notices: TableChangeNotices::default(),
             reports_moments: false,
             outbox_fields: OutboxFields::default(),
-            upserts: None,
+            coverage: None,
+            looked_ahead: LookedAhead::default(),
             has_xa_statement: false,
             seen_gtids: GtidSet::new(),
             gtid_switch: None,
@@ -488,8 +492,7 @@ impl BinlogAssembler {
             BinlogEvent::Query(query) => self.handle_query_event(header, &query),
             BinlogEvent::Xid(_) => {
                 let group = self.take_open_transaction("XID")?;
-                self.commit_transaction(group);
-                Ok(())
+                self.commit_transaction(group)
             }
             BinlogEvent::XaPrepare(prepare) => self.prepare_xa_transaction(prepare),
             BinlogEvent::TransactionPayload(payload) => {
@@ -524,10 +527,7 @@ impl BinlogAssembler {
             BinlogEvent::Incident(incident) => {
                 if self.may_skip_unreadable_changes() {
                     tracing::warn!(place = %self.place, message = incident.message, "skipped an incident event in the binlog because of --accept-gap; changes may be missing");
-                    if let Some(group) = self.group.take() {
-                        self.commit_transaction(group);
-                    }
-                    return Ok(());
+                    return self.group.take().map_or(Ok(()), |group| self.commit_transaction(group));
                 }
                 Err(MysqlError::Incident {
                     place: self.place.clone(),

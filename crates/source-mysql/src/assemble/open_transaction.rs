@@ -9,6 +9,8 @@ use tailpost_core::position::{
     TransactionId,
 };
 
+use super::look_ahead::TransactionParts;
+
 /// The binlog events from a GTID to the end of its transaction. The server's documentation calls them an event group.
 #[derive(Debug)]
 pub(crate) struct OpenTransaction {
@@ -28,6 +30,9 @@ pub(crate) struct OpenTransaction {
     pub(crate) xa: Option<Xid>,
     /// Whether all rows of the transaction are skipped, as the operator allowed with `--accept-gap`.
     pub(crate) is_skipped: bool,
+    pub(super) parts: TransactionParts,
+    /// The memory that the events would take which an earlier connection has sent.
+    pub(super) bytes_sent_earlier: usize,
     /// Whether the transaction has updated an outbox row.
     pub(crate) has_outbox_update: bool,
     /// The last updated row of an outbox that may have named period columns.
@@ -79,12 +84,19 @@ impl OpenTransaction {
             done,
             xa,
             is_skipped: false,
+            parts: TransactionParts::default(),
+            bytes_sent_earlier: 0,
             has_outbox_update: false,
             last_update: None,
             seen: RowCounts::default(),
             current: None,
             transaction: None,
         }
+    }
+
+    /// Whether the rows that are read now give no events.
+    pub(crate) fn skips_rows(&self) -> bool {
+        self.is_skipped || self.parts.skips_rows()
     }
 
     /// Whether the transaction consists of a single statement.
@@ -97,14 +109,6 @@ impl OpenTransaction {
         let seen = self.seen.0.get(table).copied().unwrap_or_default();
         let done = self.done_rows.0.get(table).copied().unwrap_or_default();
         done.saturating_sub(seen)
-    }
-
-    /// Whether any table has rows still to be read that an earlier session already processed.
-    pub(crate) fn has_already_processed_rows_to_skip(&self) -> bool {
-        self.done_rows
-            .0
-            .keys()
-            .any(|table| self.already_processed_rows_to_skip(table) > 0)
     }
 
     /// Adds rows to a table's count and returns the number of the first added row, counting from 1.

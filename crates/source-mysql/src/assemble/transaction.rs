@@ -10,7 +10,8 @@ use tailpost_core::position::{
 };
 
 use super::BinlogAssembler;
-use super::event_buffer::{LateRollbackError, event_memory_bytes};
+use super::event_buffer::event_memory_bytes;
+use super::look_ahead::TransactionParts;
 use super::open_transaction::{OpenTransaction, TransactionHeader};
 use super::xa::PreparedTransaction;
 use crate::error::MysqlError;
@@ -90,7 +91,13 @@ impl BinlogAssembler {
             self.store_table_columns_in_position();
         }
         self.tables.clear_caches_if_full();
-        self.group = Some(OpenTransaction::new(beginning, &self.position));
+        let undone = self.looked_ahead.find(&beginning.id, beginning.commit_time_us);
+        let mut parts = undone.map(TransactionParts::of_second_reading).unwrap_or_default();
+        // MariaDB logs a rolled-back transaction that has used a temporary table, and marks it as an ordinary one.
+        parts.may_roll_back = matches!(beginning.id, TransactionId::Mariadb(_));
+        let mut group = OpenTransaction::new(beginning, &self.position);
+        group.parts = parts;
+        self.group = Some(group);
         Ok(())
     }
 
@@ -99,7 +106,7 @@ impl BinlogAssembler {
     pub(super) fn discard_open_transaction(&mut self) {
         let Some(group) = self.group.take() else { return };
         self.position.partial.retain(|partial| partial.transaction != group.id);
-        let published = self.held.discard_without_counting_skips();
+        let published = mem::take(&mut self.held).drop_events();
         if published > 0 {
             tracing::error!(
                 transaction = %group.id,
@@ -122,45 +129,35 @@ impl BinlogAssembler {
     }
 
     /// Ends a committed transaction and emits its buffered events.
-    pub(super) fn commit_transaction(&mut self, group: OpenTransaction) {
-        self.add_buffered_bytes_to_batch_size();
-        self.held.commit(&mut self.events, &mut self.skipped);
-        self.mark_transaction_processed(&group);
+    ///
+    /// # Errors
+    /// The transaction must be read again.
+    pub(super) fn commit_transaction(&mut self, group: OpenTransaction) -> Result<(), MysqlError> {
+        if group.parts.is_first_reading() {
+            return Err(self.end_first_reading(group));
+        }
+        self.end_transaction(&group);
+        Ok(())
     }
 
     /// Ends a transaction with ROLLBACK and discards its rows. The server logs such a transaction only because it also
     /// did something that cannot be undone.
-    pub(super) fn roll_back_transaction(&mut self, group: OpenTransaction) -> Result<(), MysqlError> {
-        let undone = self.held.roll_back();
-        let acceptable = self.fail_if_sent_rows_rolled_back(&group, undone);
-        match acceptable {
-            Ok(()) => self.commit_transaction(group),
-            // Keep the transaction open, so that the position records how far it was read.
-            Err(_) => self.group = Some(group),
+    pub(super) fn roll_back_transaction(&mut self, group: &OpenTransaction) {
+        self.held.roll_back_to(None);
+        if self.held.has_emitted_events() {
+            tracing::error!(
+                transaction = %group.id,
+                "the binlog has a ROLLBACK at the end of this transaction; some of its events were \
+                 published already, because it is too large to buffer"
+            );
         }
-        acceptable
+        self.end_transaction(group);
     }
 
-    /// Fails if a rollback undid rows that were already published, unless `--accept-gap` covers it.
-    pub(super) fn fail_if_sent_rows_rolled_back(
-        &self,
-        group: &OpenTransaction,
-        undone: Result<(), LateRollbackError>,
-    ) -> Result<(), MysqlError> {
-        match undone {
-            // An earlier session got past this rollback to a later row, which was emitted at the commit. So the undone
-            // rows were never published.
-            Err(LateRollbackError { emitted: 0, .. }) if group.has_already_processed_rows_to_skip() => Ok(()),
-            Err(LateRollbackError {
-                emitted,
-                processed_earlier,
-            }) if !self.may_skip_unreadable_changes() => Err(MysqlError::RolledBack {
-                transaction: group.id.to_string(),
-                place: self.place.clone(),
-                events: emitted + processed_earlier,
-            }),
-            _ => Ok(()),
-        }
+    fn end_transaction(&mut self, group: &OpenTransaction) {
+        self.add_buffered_bytes_to_batch_size();
+        self.held.commit(&mut self.events, &mut self.skipped);
+        self.mark_transaction_processed(group);
     }
 
     /// Adds the size of the open transaction's buffered events to the size of the next batch.
@@ -224,8 +221,7 @@ impl BinlogAssembler {
     pub(super) fn prepare_xa_transaction(&mut self, prepare: XaPrepareEvent) -> Result<(), MysqlError> {
         let group = self.take_open_transaction("XA PREPARE")?;
         if prepare.one_phase {
-            self.commit_transaction(group);
-            return Ok(());
+            return self.commit_transaction(group);
         }
         let before = match &self.position.reread {
             // A transaction that is being reread keeps the position where the rereading started.
@@ -276,12 +272,11 @@ impl BinlogAssembler {
     ) -> Result<(), MysqlError> {
         // The XA transaction's rows and its outcome are in the same binlog transaction.
         if group.xa.as_ref() == Some(xid) {
-            return if committed {
-                self.commit_transaction(group);
-                Ok(())
-            } else {
-                self.roll_back_transaction(group)
-            };
+            if committed {
+                return self.commit_transaction(group);
+            }
+            self.roll_back_transaction(&group);
+            return Ok(());
         }
         // Take the position while the transaction still counts as prepared. A restart after its first event must reread
         // the remaining events.

@@ -116,6 +116,7 @@ impl MysqlTableConnection {
                 name: listed.name.clone(),
                 keyed: !key.is_empty(),
                 id_restarts: false,
+                id_generation: None,
                 name_case: self.selector.name_case(),
                 columns,
             }),

@@ -140,6 +140,7 @@ impl Relations {
             name_case: NameCase::Sensitive,
             keyed: by_key && columns.iter().any(|column| column.key),
             id_restarts: false,
+            id_generation: None,
             columns,
         }
     }

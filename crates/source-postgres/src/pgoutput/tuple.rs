@@ -220,6 +220,7 @@ mod tests {
             name_case: Default::default(),
             keyed: true,
             id_restarts: false,
+            id_generation: None,
         }
     }
 

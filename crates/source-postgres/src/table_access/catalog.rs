@@ -164,6 +164,7 @@ fn describe_table(
         name: name.name.clone(),
         keyed: columns.iter().any(|column| column.is_key),
         id_restarts: false,
+        id_generation: None,
         name_case: NameCase::Sensitive,
         columns: (columns.iter())
             .map(|column| Column {

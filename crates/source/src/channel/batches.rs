@@ -12,6 +12,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::checkpoint_echo::CheckpointEchoFilter;
 use super::horizons::{HorizonRecorder, HorizonWatch};
+use super::id_generations::IdGenerations;
 use super::read_ahead::{ReadAhead, ReadAheadShare};
 use super::read_rows::ReadRows;
 use super::run_history::RunHistoryRecorder;
@@ -35,6 +36,7 @@ pub struct BatchSender {
     replayed: Option<ReplayFilter>,
     run_history: RunHistoryRecorder,
     pub read_rows: ReadRows,
+    id_generations: IdGenerations,
     /// Whether the reader is a pipeline, and no command such as `verify`.
     pub is_pipeline: bool,
     /// Whether the reader is a pipeline whose rows can fill a gap.
@@ -63,6 +65,7 @@ impl BatchSender {
             replayed: None,
             run_history: RunHistoryRecorder::default(),
             read_rows: ReadRows::default(),
+            id_generations: IdGenerations::default(),
             is_pipeline: false,
             records_horizons: false,
             horizons: None,
@@ -113,6 +116,9 @@ impl BatchSender {
             let stored = self.last.as_ref().and_then(|last| last.history.recent_rows.as_ref());
             self.read_rows.resume(&self.run_history.fields, stored);
         }
+        let published = self.replayed.as_ref().and_then(ReplayFilter::checkpoint_of_pipeline);
+        self.id_generations
+            .resume(published.or(self.last.as_ref()), self.is_pipeline);
         self.horizons = self
             .records_horizons
             .then(|| HorizonRecorder::new(start, self.last.as_ref()));
@@ -215,6 +221,8 @@ impl BatchSender {
         if let Some(receipts) = &mut self.receipts {
             receipts.attach_row_fingerprints(batch);
         }
+        (self.id_generations).add_to_rows(&mut batch.events, &self.run_history.fields, &self.read_rows);
+        batch.end.history.id_counters = self.id_generations.for_checkpoint();
         if let Some(filter) = &mut self.replayed {
             batch.events.retain(|event| filter.should_replay(event));
         }

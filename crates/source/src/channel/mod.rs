@@ -3,6 +3,7 @@
 pub(crate) mod batches;
 pub(crate) mod checkpoint_echo;
 pub mod horizons;
+mod id_generations;
 pub mod read_ahead;
 pub mod read_rows;
 pub mod receipts;

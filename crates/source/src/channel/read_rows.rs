@@ -52,7 +52,8 @@ pub struct RowColumns {
     /// The primary key, without the time. Partitions by time need the time in their key.
     pub key: Vec<usize>,
     content: Vec<usize>,
-    number: Option<usize>,
+    /// The primary key, if it is one integer.
+    pub(super) number: Option<usize>,
     time: Option<usize>,
     time_form: TimeFormat,
     /// MongoDB's key, which dates a document without a time if it is an ObjectId.
@@ -293,6 +294,19 @@ impl ReadRows {
             Some(outbox.age_of(columns.describe(&row.values, commit_of(event))))
         });
         age.unwrap_or(RowAge::New)
+    }
+
+    /// Whether the row's time shows that a used number belongs to the same event. The row itself may be noted already.
+    pub(super) fn is_proven_copy(&self, event: &ChangeEvent) -> bool {
+        let mut remembered = self.lock();
+        let is_copy = outbox_row(event).and_then(|(table, row)| {
+            let (_, columns, outbox) = remembered.rows_of(table)?;
+            let (row, floor) = (columns.describe(&row.values, commit_of(event)), outbox.all.floor);
+            let is_old =
+                row.time? < row.commit - MIN_ARCHIVED_AGE_US && row.time < floor.time && row.commit > floor.commit;
+            Some(is_old || outbox.age_of(row) == RowAge::Copy)
+        });
+        is_copy.unwrap_or(false)
     }
 
     /// Whether a row of a former outbox is a copy of a row of `outbox`, which is `None` if that name is not known. `pending` has

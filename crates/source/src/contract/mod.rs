@@ -17,6 +17,7 @@ mod commands;
 mod given_position;
 mod leftovers;
 mod log_end;
+mod looked_ahead;
 mod requests;
 
 pub use commands::{
@@ -26,6 +27,7 @@ use futures_util::future::BoxFuture;
 pub use given_position::{GivenPosition, GivenPositionError};
 pub use leftovers::{DatabaseLeftovers, DatabaseRemovalStep, NeighbourPipeline, OwnershipEvidence};
 pub use log_end::LogEnd;
+pub use looked_ahead::{LookedAhead, UndoneParts};
 pub use requests::{AcceptedGapEnd, FirstStart, ReplayableLog, StreamRequest, TemporaryReaderStart};
 
 use crate::{LogChannel, SourceError};

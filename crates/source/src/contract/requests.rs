@@ -7,6 +7,7 @@ use tailpost_core::position::{BinlogCoordinates, ClusterTime};
 use tailpost_core::report::finding::FindingLevel;
 use tailpost_stores::checkpoints::lock::CheckpointLock;
 
+use super::LookedAhead;
 use crate::{PipelineIdentity, SourceOptions, TableCoverageReport};
 
 /// The options of one connection, and the state that a source keeps across its connections.
@@ -17,6 +18,7 @@ pub struct StreamRequest<'a> {
     /// The gap that only the last stream has shown. `--accept-gap` or a refill may now pass it.
     pub refused: Option<&'a str>,
     pub accepted: &'a AcceptedGapEnd,
+    pub looked_ahead: &'a LookedAhead,
     /// For a source whose server has no lock. It outlasts the connection, so that no standby takes over between a
     /// backfill and its stream.
     pub lock: &'a mut Option<CheckpointLock>,

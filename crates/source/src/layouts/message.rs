@@ -138,6 +138,7 @@ pub(super) fn table_for_unpacked_events(table: &Table, more: &[&str]) -> Arc<Tab
             .collect(),
         keyed: false,
         id_restarts: false,
+        id_generation: None,
         ..table.clone()
     })
 }

@@ -22,6 +22,7 @@ fn unpacked(layout: TableLayout, cells: &Cells<'_>) -> Result<Vec<LibraryMessage
         columns: columns.collect(),
         keyed: false,
         id_restarts: false,
+        id_generation: None,
         name_case: NameCase::Sensitive,
     };
     let values = cells

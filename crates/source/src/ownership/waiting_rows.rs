@@ -317,6 +317,7 @@ mod tests {
                 name: String::new(),
                 keyed: true,
                 id_restarts: false,
+                id_generation: None,
                 name_case: Default::default(),
                 columns: Vec::new(),
             };

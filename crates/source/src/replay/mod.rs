@@ -142,6 +142,13 @@ pub struct PublishedRange {
 }
 
 impl ReplayFilter {
+    pub(crate) fn checkpoint_of_pipeline(&self) -> Option<&Checkpoint> {
+        match self {
+            Self::Log(span) => Some(&span.published),
+            Self::Kept(_) => None,
+        }
+    }
+
     /// Must be called for each event, in the order of the log.
     pub(crate) fn should_replay(&mut self, event: &ChangeEvent) -> bool {
         match self {

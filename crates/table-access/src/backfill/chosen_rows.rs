@@ -55,13 +55,15 @@ fn plain_id_column(outbox: &OutboxConfig) -> Option<&str> {
         .filter(|_| id.written_names().is_none_or(|names| !names.is_list()))
 }
 
-/// An outbox's name or other fields may stand before the id column's text. `None` if an id is a row's position.
+/// An outbox's name or other fields may stand before the id column's text, and a generation after it. `None` if an id is a row's position.
 fn possible_id_values(ids: &[String]) -> Option<Vec<&str>> {
     let mut values = Vec::new();
     for id in ids {
         values.push(id.as_str());
         values.extend(id.match_indices(':').map(|(at, _)| &id[at + 1..]));
     }
+    let numbers = values.iter().filter_map(|value| Some(value.rsplit_once('-')?.0));
+    values.extend(Vec::from_iter(numbers.filter(|number| number.parse::<i64>().is_ok())));
     (values.len() <= MAX_VALUES && values.iter().all(|value| RowIdentity::parse(value).is_none())).then_some(values)
 }
 

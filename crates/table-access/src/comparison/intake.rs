@@ -53,6 +53,12 @@ impl Comparison {
                 self.outboxes.change(&fold_name(&table, case), now).forget_rows();
                 self.schedule.outdate_listing(now);
             }
+            Moment::Emptied { table, place } => {
+                let common = self.outboxes.common();
+                if Some(place) > common.first_log_end.max(common.answered_until) {
+                    self.outboxes.change(&fold_name(&table, case), now).note_emptied();
+                }
+            }
             // A halt saves the state of the position at which it stops.
             Moment::Loading { table, is_loading } if self.has_comeback && !self.is_halting => {
                 let outbox = self.outboxes.change(&fold_name(&table, case), now);

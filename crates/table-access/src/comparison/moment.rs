@@ -30,6 +30,8 @@ pub enum Moment {
     },
     /// The outbox is now another table, whose rows may have been read under another name.
     Replaced { table: String },
+    /// The outbox has lost all its rows here, and its counter may begin anew.
+    Emptied { table: String, place: LogCoordinates },
     /// A bulk load of the outbox begins or ends.
     Loading { table: String, is_loading: bool },
 }

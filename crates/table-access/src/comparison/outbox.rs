@@ -222,6 +222,13 @@ impl Outbox {
         (self.facts.former, self.facts.last_time) = (None, None);
     }
 
+    /// The log must bring each row that the table has from now on, also one with an earlier row's value.
+    pub(super) fn note_emptied(&mut self) {
+        let has_baseline = self.has_baseline;
+        self.forget_rows();
+        self.has_baseline = has_baseline;
+    }
+
     /// The table was created again. It may hold copies of the former table's rows.
     pub(super) fn note_comeback(&mut self) {
         let highest = self.facts.column.as_deref().zip(self.sent_top);

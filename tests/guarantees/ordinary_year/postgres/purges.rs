@@ -7,6 +7,12 @@ scenario!(insert_and_delete_in_one_transaction: postgres; UUID.deleted_at_once()
 
 scenario!(delete_and_then_truncate: postgres; SERIAL; [Sql("DELETE FROM outbox WHERE id < 4"), Sql("TRUNCATE outbox")]);
 
+scenario!(the_counter_is_restarted: #[ignore] postgres; SERIAL; [
+    Sql("TRUNCATE outbox RESTART IDENTITY"),
+    Comparison,
+    Sql("DELETE FROM outbox; ALTER SEQUENCE outbox_id_seq RESTART WITH 2"),
+]);
+
 scenario!(truncate_restart_identity_with_uuids: #[ignore] postgres;
     Outbox::new("CREATE TABLE outbox (id uuid PRIMARY KEY DEFAULT gen_random_uuid(),
                                       seq bigint GENERATED ALWAYS AS IDENTITY UNIQUE, <columns>, <created_at>)");

@@ -293,6 +293,7 @@ impl DecodePlanBuilder<'_> {
             name_case: NameCase::Sensitive,
             keyed: columns.iter().any(|column| column.key),
             id_restarts: false,
+            id_generation: None,
             columns,
         };
         TableDecodePlan {

@@ -59,6 +59,7 @@ fn a_table_map_without_column_names_needs_the_table_definition_from_the_database
         name_case: Default::default(),
         keyed: true,
         id_restarts: false,
+        id_generation: None,
     };
     assert_eq!(**plan.table(), expected);
 }

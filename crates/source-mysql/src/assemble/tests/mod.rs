@@ -71,17 +71,27 @@ fn one_batch(assembler: &mut BinlogAssembler) -> LogBatch {
 }
 
 /// Reads up to `events` binlog events, and returns the batches. A batch is taken after every `batch` binlog events.
+/// Connects again for a second reading, as the source does.
 fn read(log: &Log, from: &MysqlPosition, held: usize, events: usize, batch: usize) -> Vec<LogBatch> {
-    let mut assembler = assembler(from, options(held));
-    let mut batches = Vec::new();
-    for (at, event) in log.send(from).into_iter().take(events).enumerate() {
-        apply(&mut assembler, event).unwrap();
-        if at % batch == batch - 1 {
-            batches.extend(drain(&mut assembler));
+    let (mut batches, looked_ahead) = (Vec::<LogBatch>::new(), LookedAhead::default());
+    loop {
+        let from = batches.last().map_or_else(|| from.clone(), |last| saved(&last.end));
+        let mut assembler = assembler(&from, options(held));
+        assembler.looked_ahead = looked_ahead.clone();
+        for (at, event) in log.send(&from).into_iter().take(events).enumerate() {
+            match apply(&mut assembler, event) {
+                Err(MysqlError::ReadAgain { .. }) => break,
+                applied => applied.unwrap(),
+            }
+            if at % batch == batch - 1 {
+                batches.extend(drain(&mut assembler));
+            }
+        }
+        batches.extend(drain(&mut assembler));
+        if !looked_ahead.take_is_second_reading_due() {
+            return batches;
         }
     }
-    batches.extend(drain(&mut assembler));
-    batches
 }
 
 fn mysql(position: &Position) -> &MysqlPosition {
@@ -134,14 +144,6 @@ fn remedies() -> impl Iterator<Item = (Naming, usize)> {
     NAMINGS.into_iter().flat_map(|naming| [(naming, 0), (naming, ALL)])
 }
 
-/// Leaves out rolled-back items unless transactions are buffered, because rows that were passed on cannot be recalled.
-fn readable(items: &[Item], held: usize) -> Vec<Item> {
-    let readable = items
-        .iter()
-        .filter(|item| held == ALL || !matches!(item, Item::Undone { .. }));
-    readable.cloned().collect()
-}
-
 proptest! {
     #[test]
     fn each_committed_row_is_emitted_exactly_once_across_restarts_at_any_point(
@@ -149,7 +151,7 @@ proptest! {
         cuts in prop::collection::vec((1..25_usize, 1..6_usize), 1..8),
     ) {
         for (naming, held) in remedies() {
-            let log = Log::new(naming, &readable(&items, held));
+            let log = Log::new(naming, &items);
             let mut position = log.beginning();
             let mut seen = Vec::new();
             for (events, batch) in &cuts {
@@ -171,7 +173,7 @@ proptest! {
         cut in 0..40_usize,
     ) {
         for (naming, held) in remedies() {
-            let log = Log::new(naming, &readable(&items, held));
+            let log = Log::new(naming, &items);
             // An earlier read may have stopped inside a transaction.
             let first = read(&log, &log.beginning(), held, cut, 1);
             let done = numbers(&first).len();
@@ -197,7 +199,7 @@ proptest! {
         // The events of an XA transaction have the position of its PREPARE, which later events may have passed.
         items.retain(|item| !matches!(item, Item::Prepared { .. }));
         for (naming, held) in remedies() {
-            let log = Log::new(naming, &readable(&items, held));
+            let log = Log::new(naming, &items);
             let first = read(&log, &log.beginning(), held, cut, 1);
             let from = first.last().map_or_else(|| log.beginning(), |batch| saved(&batch.end));
             let rest = read(&log, &from, held, usize::MAX, 2);
@@ -215,7 +217,7 @@ proptest! {
         cut in 0..40_usize,
     ) {
         for (naming, held) in remedies() {
-            let log = Log::new(naming, &readable(&items, held));
+            let log = Log::new(naming, &items);
             let ids = |batches: &[LogBatch]| -> Vec<String> {
                 batches.iter().flat_map(|batch| &batch.events).map(|event| event.position.to_string()).collect()
             };
@@ -481,34 +483,17 @@ fn in_file(event: &Bytes) -> Bytes {
 }
 
 #[test]
-fn rolled_back_rows_are_skipped_and_counted_or_halt_if_already_published() {
+fn rolled_back_rows_are_skipped_and_counted_also_if_they_are_too_many_to_buffer() {
     let items = [Item::Undone {
         undone: vec![inserts(LogTable::Outbox, 3)],
         rows: vec![inserts(LogTable::Outbox, 2)],
     }];
-    for naming in NAMINGS {
+    for (naming, held) in remedies() {
         let log = Log::new(naming, &items);
-        let batches = read(&log, &log.beginning(), ALL, usize::MAX, 100);
+        let batches = read(&log, &log.beginning(), held, usize::MAX, 100);
         assert_eq!(numbers(&batches), [4, 5]);
-        assert_eq!(
-            batches[0].skipped.iter().collect::<Vec<_>>(),
-            [(SkipReason::RolledBack, 3)]
-        );
-        // It is too late for rows that are already published.
-        let mut assembler = assembler(&log.beginning(), options(0));
-        let mut sent = log.send(&log.beginning()).into_iter();
-        let error = sent
-            .find_map(|event| apply(&mut assembler, event).err())
-            .unwrap()
-            .diagnosis()
-            .line();
-        for part in [
-            "3 of its events are published already",
-            &log.groups[0].id.to_string(),
-            "--accept-gap",
-        ] {
-            assert!(error.contains(part), "{part}: {error}");
-        }
+        let skipped = batches.iter().flat_map(|batch| batch.skipped.iter());
+        assert_eq!(Vec::from_iter(skipped), [(SkipReason::RolledBack, 3)]);
     }
 }
 

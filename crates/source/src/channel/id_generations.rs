@@ -1,0 +1,325 @@
+//! Keeps a new event from getting an earlier event's id, after an outbox's counter was restarted. This module does no I/O.
+//!
+//! The log shows a restart by a new row with a number that was used, whatever has restarted the counter. A lower number alone
+//! shows nothing, because numbers commit out of order. That row begins a *generation*, whose ids get a suffix as far as earlier
+//! generations had their numbers. The checkpoint has the state, so a redelivery and a replay give an event its first id.
+
+use std::sync::Arc;
+
+use tailpost_config::OutboxFields;
+use tailpost_config::pipeline::find_column;
+use tailpost_core::event::{Change, ChangeEvent};
+use tailpost_core::position::{
+    Checkpoint, EventPosition, IdCounter, IdCounters, IdGeneration, KnownValues, TransactionId,
+};
+use tailpost_core::row::Table;
+
+use super::read_rows::{ReadRows, RowColumns, name_in_log};
+use super::run_history::outbox_row;
+
+/// A restarted counter nearly always begins with its lowest numbers, so most of the kept ranges are the lowest.
+const LOW_RANGES: usize = 8;
+const MAX_RANGES: usize = 12;
+const MAX_GENERATIONS: usize = 32;
+/// A checkpoint must stay small. Beyond these numbers, the outboxes with the oldest rows are forgotten.
+const MAX_OUTBOXES: usize = 100;
+const MAX_RESTARTED_OUTBOXES: usize = 1000;
+/// After this time with higher numbers, a counter's first number is no late commit, also if an earlier relay has sent it.
+const MAX_COMMIT_DELAY_US: i64 = 600_000_000;
+
+#[derive(Debug, Default)]
+pub(super) struct IdGenerations {
+    /// `None` for a reader that has neither a checkpoint of its own nor that of its pipeline.
+    counters: Option<Arc<IdCounters>>,
+    /// The rows up to here were judged before this connection.
+    judged_until: (i64, i64),
+    /// The table of the last row. `None` beside it if its ids are no numbers.
+    last: Option<(Arc<Table>, Option<NumberedTable>)>,
+}
+
+#[derive(Debug)]
+struct NumberedTable {
+    name: Arc<str>,
+    id_column: usize,
+    /// The table as the rows with the last suffix have it.
+    with_suffix: Arc<Table>,
+}
+
+/// The facts about a row that decide its generation.
+#[derive(Debug, Clone, Copy)]
+struct NumberedRow {
+    number: i64,
+    commit_us: i64,
+    order: i64,
+}
+
+/// The place of the event's transaction in the log, as a number that a failover keeps. A stored row comes after all others.
+fn order_of(event: &ChangeEvent) -> i64 {
+    match &event.position {
+        EventPosition::Postgres(position) => position.partial.map_or(position.base, |at| at.commit).0.cast_signed(),
+        // MariaDB's times are those at which the statements began.
+        EventPosition::Mysql(position) if let TransactionId::Mariadb(id) = &position.transaction.id => {
+            id.sequence.cast_signed()
+        }
+        EventPosition::Backfill(_) => i64::MAX,
+        _ => event.commit_time_us,
+    }
+}
+
+fn has_used(counter: &IdCounter, row: NumberedRow) -> bool {
+    let is_long_past_first = counter.used.first().is_some_and(|(first, _)| *first > 1)
+        && row.commit_us.saturating_sub(counter.since_us) > MAX_COMMIT_DELAY_US;
+    let is_listed = |(first, last): &(i64, i64)| (*first..=*last).contains(&row.number);
+    counter.used.iter().rev().any(is_listed) || row.number == 1 && is_long_past_first
+}
+
+fn add_number(used: &mut Vec<(i64, i64)>, number: i64) {
+    let at = used.partition_point(|(_, last)| last.saturating_add(1) < number);
+    match used.get_mut(at) {
+        Some((first, last)) if first.saturating_sub(1) <= number => {
+            (*first, *last) = (number.min(*first), number.max(*last))
+        }
+        _ => used.insert(at, (number, number)),
+    }
+    if used.get(at + 1).is_some_and(|(first, _)| first - 1 == used[at].1) {
+        used[at].1 = used.remove(at + 1).1;
+    }
+    if used.len() > MAX_RANGES {
+        used.remove(LOW_RANGES);
+    }
+}
+
+fn begin_generation(counter: &mut IdCounter, row: NumberedRow) {
+    let last = counter.generations.last();
+    let generation = IdGeneration {
+        label: last.map_or(0, |last| last.label + 1).max(row.commit_us / 1000),
+        order: row.order,
+        reused_until: counter.highest,
+    };
+    let forgotten = (counter.generations.len() + 1).saturating_sub(MAX_GENERATIONS);
+    counter.generations.drain(..forgotten);
+    counter.generations.push(generation);
+    (counter.used, counter.since_us) = (Vec::new(), row.commit_us);
+}
+
+/// Notes a row, and returns the suffix of its id. `is_new` says whether the row is known to be no earlier event.
+fn judge(counter: &mut IdCounter, row: NumberedRow, is_judged: bool, is_new: impl FnOnce() -> bool) -> Option<i64> {
+    if !is_judged && has_used(counter, row) && is_new() {
+        begin_generation(counter, row);
+    }
+    let mut later = counter.generations.iter().rev();
+    let is_current = !is_judged || counter.generations.last().is_none_or(|last| last.order <= row.order);
+    let generation = later.find(|generation| is_current || generation.order <= row.order);
+    let label = generation.and_then(|own| (row.number <= own.reused_until).then_some(own.label));
+    if is_current {
+        add_number(&mut counter.used, row.number);
+        counter.highest = counter.highest.max(row.number);
+        counter.until_us = counter.until_us.max(row.commit_us);
+    }
+    label
+}
+
+/// Adds the outboxes whose rows were sent by a version that has not stored their numbers.
+fn add_earlier_outboxes(counters: &mut IdCounters, checkpoint: &Checkpoint) {
+    for (name, outbox) in checkpoint
+        .compared_outboxes()
+        .iter()
+        .flat_map(|compared| &compared.tables)
+    {
+        let is_counter = outbox
+            .column
+            .as_ref()
+            .is_some_and(|column| column.key.is_empty() && column.name.eq_ignore_ascii_case(Table::ID));
+        if let Some(KnownValues {
+            highest: Some(highest), ..
+        }) = outbox.known.as_ref().filter(|_| is_counter && outbox.has_had_rows)
+        {
+            // The log may still bring the rows below the highest number, but hardly the first.
+            let counter = IdCounter {
+                used: vec![(1, 1)],
+                highest: *highest,
+                ..IdCounter::default()
+            };
+            counters.outboxes.insert(Arc::clone(name), Arc::new(counter));
+        }
+    }
+}
+
+impl IdGenerations {
+    /// Takes the state of the pipeline's checkpoint, unless an earlier connection has left its own.
+    pub(super) fn resume(&mut self, checkpoint: Option<&Checkpoint>, is_pipeline: bool) {
+        let stored = || checkpoint?.history.id_counters.clone();
+        let first = || {
+            let mut counters = IdCounters::default();
+            checkpoint.inspect(|checkpoint| add_earlier_outboxes(&mut counters, checkpoint));
+            is_pipeline.then(|| Arc::new(counters))
+        };
+        self.counters = self.counters.take().or_else(stored).or_else(first);
+        self.judged_until = self.counters.as_ref().map_or((0, 0), |counters| counters.read_until);
+    }
+
+    pub(super) fn for_checkpoint(&self) -> Option<Arc<IdCounters>> {
+        self.counters.clone().filter(|counters| !counters.outboxes.is_empty())
+    }
+
+    /// Notes the outbox rows, and gives those with a reused number a table that has their generation.
+    pub(super) fn add_to_rows(&mut self, events: &mut [ChangeEvent], fields: &OutboxFields, read_rows: &ReadRows) {
+        let table_of = |event: &ChangeEvent| outbox_row(event).map(|(table, _)| Arc::as_ptr(table));
+        for rows in events.chunk_by_mut(|one, next| table_of(one) == table_of(next)) {
+            self.add_to_rows_of_table(rows, fields, read_rows);
+        }
+    }
+
+    fn add_to_rows_of_table(
+        &mut self,
+        events: &mut [ChangeEvent],
+        fields: &OutboxFields,
+        read_rows: &ReadRows,
+    ) -> Option<()> {
+        let (counters, first) = (self.counters.as_mut()?, events.first()?);
+        let table = outbox_row(first)?.0;
+        self.last.take_if(|(last, _)| !Arc::ptr_eq(last, table));
+        let described = || (Arc::clone(table), NumberedTable::new(table, fields));
+        let table = self.last.get_or_insert_with(described).1.as_mut()?;
+        let counters = Arc::make_mut(counters);
+        if !counters.outboxes.contains_key(&table.name) {
+            forget_idlest_outbox(counters);
+        }
+        let new_counter = || IdCounter {
+            since_us: first.commit_time_us,
+            ..IdCounter::default()
+        };
+        let counter = counters.outboxes.entry(Arc::clone(&table.name));
+        let counter = Arc::make_mut(counter.or_insert_with(|| Arc::new(new_counter())));
+        for event in events {
+            let cell = outbox_row(event).and_then(|(_, row)| row.values.get(table.id_column)?.bytes());
+            let Some(number) = cell.and_then(|text| str::from_utf8(text).ok()?.parse().ok()) else {
+                continue;
+            };
+            let (commit_us, order) = (event.commit_time_us, order_of(event));
+            if event.position.is_backfilled() {
+                counters.backfilled_us = counters.backfilled_us.max(commit_us);
+            } else {
+                counters.read_until = (counters.read_until.0.max(commit_us), counters.read_until.1.max(order));
+            }
+            // A restore turns the order back, and MariaDB's times are not in order. So a row that is read again needs both.
+            let is_judged = commit_us <= self.judged_until.0 && order <= self.judged_until.1;
+            let row = NumberedRow {
+                number,
+                commit_us,
+                order,
+            };
+            let is_new = || commit_us > counters.backfilled_us && !read_rows.is_proven_copy(event);
+            if let Some(label) = judge(counter, row, is_judged, is_new) {
+                table.add_suffix(&mut event.change, label);
+            }
+        }
+        Some(())
+    }
+}
+
+fn forget_idlest_outbox(counters: &mut IdCounters) {
+    for (is_restarted, limit) in [(false, MAX_OUTBOXES), (true, MAX_RESTARTED_OUTBOXES)] {
+        let outboxes = (counters.outboxes.iter()).filter(|(_, counter)| counter.generations.is_empty() != is_restarted);
+        if outboxes.clone().count() >= limit
+            && let Some((name, _)) = outboxes.min_by_key(|(_, counter)| counter.until_us)
+        {
+            counters.outboxes.remove(&Arc::clone(name));
+        }
+    }
+}
+
+impl NumberedTable {
+    /// `None` unless the events get their ids from the table's integer key.
+    fn new(table: &Arc<Table>, fields: &OutboxFields) -> Option<Self> {
+        let id_column = find_column(table, fields.fields_for_table(table).id?.name()?)?;
+        let is_key = table.keyed && !table.id_restarts && RowColumns::new(table, fields).number == Some(id_column);
+        is_key.then(|| Self {
+            name: name_in_log(table),
+            id_column,
+            with_suffix: Arc::clone(table),
+        })
+    }
+
+    fn add_suffix(&mut self, change: &mut Change, label: i64) {
+        if self.with_suffix.id_generation != Some(label) {
+            Arc::make_mut(&mut self.with_suffix).id_generation = Some(label);
+        }
+        match change {
+            Change::Row(row) => row.table = Arc::clone(&self.with_suffix),
+            Change::Unreadable(unreadable) => self.add_suffix(&mut unreadable.change, label),
+            Change::Message(_) | Change::Oversized(_) => {}
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use proptest::prelude::*;
+
+    use super::*;
+
+    /// The rows commit one second apart.
+    fn row(at: usize, number: i64) -> NumberedRow {
+        NumberedRow {
+            number,
+            commit_us: at as i64 * 1_000_000,
+            order: at as i64,
+        }
+    }
+
+    /// The numbers of one generation. Some are rolled back, and neighbours commit out of order.
+    fn generation() -> impl Strategy<Value = Vec<i64>> {
+        prop::collection::vec((0..10_u8, 0..4_i64), 1..80).prop_map(|rows| {
+            let committed = (1..).zip(rows).filter(|(_, (fate, _))| *fate > 0);
+            let mut rows = Vec::from_iter(committed.map(|(number, (_, delay))| (number + delay, number)));
+            rows.sort_unstable();
+            rows.into_iter().map(|(_, number)| number).collect()
+        })
+    }
+
+    proptest! {
+        #[test]
+        fn no_id_names_two_events_and_a_row_that_is_read_again_keeps_its_id(
+            generations in prop::collection::vec(generation(), 1..6),
+        ) {
+            let (mut counter, numbers) = (IdCounter::default(), generations.concat());
+            let rows = || numbers.iter().enumerate().map(|(at, number)| row(at, *number));
+            let ids = Vec::from_iter(rows().map(|row| (row.number, judge(&mut counter, row, false, || true))));
+            prop_assert_eq!(BTreeSet::from_iter(&ids).len(), ids.len());
+            prop_assert!(ids[..generations[0].len()].iter().all(|(_, label)| label.is_none()));
+            let again = Vec::from_iter(rows().map(|row| (row.number, judge(&mut counter, row, true, || true))));
+            prop_assert_eq!(again, ids);
+        }
+    }
+
+    #[test]
+    fn only_a_used_number_of_a_new_row_begins_a_generation() {
+        // The numbers so far, the next number with its delay in seconds, whether it is a new row, and whether it gets a suffix.
+        let cases = [
+            ("a restart", vec![1, 2, 3], (1, 0), true, true),
+            ("a restart at a higher number", vec![1, 2, 3], (3, 0), true, true),
+            ("a carried counter", vec![1, 2, 3], (10_000, 0), true, false),
+            ("a cached block, a day later", vec![1, 51, 52], (2, 86_400), true, false),
+            ("a late first commit", vec![2, 3], (1, 5), true, false),
+            (
+                "a restart after another relay's rows",
+                vec![500, 501],
+                (1, 3600),
+                true,
+                true,
+            ),
+            ("a row that is put back", vec![1, 2, 3], (2, 0), false, false),
+        ];
+        for (case, earlier, (number, delay), is_new, has_suffix) in cases {
+            let mut counter = IdCounter::default();
+            for (at, number) in earlier.iter().enumerate() {
+                assert_eq!(judge(&mut counter, row(at, *number), false, || true), None, "{case}");
+            }
+            let label = judge(&mut counter, row(earlier.len() + delay, number), false, || is_new);
+            assert_eq!(label.is_some(), has_suffix, "{case}");
+        }
+    }
+}
