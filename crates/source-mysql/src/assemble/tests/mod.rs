@@ -457,18 +457,12 @@ fn buffered_rows_of_a_transaction_cut_short_by_a_server_crash_are_dropped() {
     sent[described] = in_file(&sent[described]);
     for held in [0, ALL] {
         let mut assembler = assembler(&from, options(held));
-        for event in &sent {
-            apply(&mut assembler, event.clone()).unwrap();
-        }
+        let applied = sent.iter().try_for_each(|event| apply(&mut assembler, event.clone()));
         let batch = one_batch(&mut assembler);
         let published: Vec<_> = batch.events.iter().map(|event| event.position.to_string()).collect();
-        let before: &[&str] = if held == ALL {
-            &[]
-        } else {
-            &["0-7-1/s.outbox/1", "0-7-1/s.outbox/2"]
-        };
-        assert_eq!(published, [before, &["0-7-1/s.outbox/1"]].concat());
-        assert_eq!(mysql(&batch.end).to_string(), "0-7-1");
+        // Without a buffer, the committed transaction comes only in its second reading.
+        assert_eq!(matches!(applied, Err(MysqlError::ReadAgain { .. })), held == 0);
+        assert_eq!(published, Vec::from_iter((held == ALL).then_some("0-7-1/s.outbox/1")));
     }
 }
 
