@@ -9,7 +9,7 @@ use std::hash::{BuildHasher, Hash, Hasher};
 use std::mem;
 
 use tailpost_binlog::events::RowsEvent;
-use tailpost_binlog::rows::{RowIterator, RowPair};
+use tailpost_binlog::rows::{RowError, RowIterator, RowPair};
 use tailpost_core::event::{Change, ChangeEvent, Operation, SelectedAs};
 use tailpost_core::row::{CellValue, Row, Table};
 
@@ -130,7 +130,15 @@ impl BinlogAssembler {
             columns().position(|name| fields.find_setting_that_reads(described, name) == Some("columns.payload"));
         let event_data = Vec::from_iter(columns().map(|name| fields.column_holds_event_data(described, name)));
         let updates = RowIterator::new(&table.plan, rows.head.kind, rows.body.clone());
-        for RowPair { before, after } in updates.into_iter().flatten().map_while(Result::ok) {
+        for row in updates.into_iter().flatten() {
+            let RowPair { before, after } = match row {
+                Ok(row) => row,
+                // The binlog has only the changed parts of a JSON document, which may be that of an event.
+                Err(source @ RowError::Difference { .. }) if has_events && may_halt => {
+                    return Err(self.unreadable_row_error(group, &table.name, source));
+                }
+                Err(_) => break,
+            };
             let Some((before, after)) = before.zip(after) else {
                 continue;
             };
