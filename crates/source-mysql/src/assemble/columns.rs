@@ -398,6 +398,10 @@ fn moments_of(
         Ddl::Rename { from, to } if is_outbox(from) && is_outbox(to) => {
             Vec::from([from, to].map(|table| Moment::Replaced { table: table.clone() }))
         }
+        // The binlog has the new table's rows under another name, and a migration may have written events among them.
+        Ddl::Rename { to, .. } if is_outbox(to) => {
+            vec![Moment::Doubt(format!("`{to}` was replaced by another table").into())]
+        }
         // A dump puts these two statements around the rows of each table.
         Ddl::Alter { table, .. } if is_outbox(table) && (says("DISABLE KEYS") || says("ENABLE KEYS")) => {
             vec![Moment::Loading {
