@@ -22,6 +22,11 @@ pub struct IdCounters {
 pub struct IdCounter {
     /// The lowest and the highest ranges of the numbers that the present generation has used, in order.
     pub used: Vec<(i64, i64)>,
+    /// The number and a checksum of each of the generation's first rows. They tell a copy from a new row with that number.
+    pub first_rows: Vec<(i64, u32)>,
+    /// The highest value that was seen in the time column during this generation.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub newest_us: Option<i64>,
     /// The highest number of all generations.
     pub highest: i64,
     /// The commit time of the first row that was read, and that of the last.

@@ -221,7 +221,7 @@ impl BatchSender {
         if let Some(receipts) = &mut self.receipts {
             receipts.attach_row_fingerprints(batch);
         }
-        (self.id_generations).add_to_rows(&mut batch.events, &self.run_history.fields, &self.read_rows);
+        (self.id_generations).add_to_rows(&mut batch.events, &self.run_history.fields);
         batch.end.history.id_counters = self.id_generations.for_checkpoint();
         if let Some(filter) = &mut self.replayed {
             batch.events.retain(|event| filter.should_replay(event));

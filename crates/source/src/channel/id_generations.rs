@@ -10,16 +10,17 @@ use tailpost_config::OutboxFields;
 use tailpost_config::pipeline::find_column;
 use tailpost_core::event::{Change, ChangeEvent};
 use tailpost_core::position::{
-    Checkpoint, EventPosition, IdCounter, IdCounters, IdGeneration, KnownValues, TransactionId,
+    Checkpoint, EventPosition, IdCounter, IdCounters, IdGeneration, KnownValues, RecentRow, TransactionId,
 };
-use tailpost_core::row::Table;
+use tailpost_core::row::{CellValue, Table};
 
-use super::read_rows::{ReadRows, RowColumns, name_in_log};
+use super::read_rows::{ROUNDING_US, RowColumns, name_in_log};
 use super::run_history::outbox_row;
 
 /// A restarted counter nearly always begins with its lowest numbers, so most of the kept ranges are the lowest.
 const LOW_RANGES: usize = 8;
 const MAX_RANGES: usize = 12;
+const MAX_FIRST_ROWS: usize = 16;
 const MAX_GENERATIONS: usize = 32;
 /// A checkpoint must stay small. Beyond these numbers, the outboxes with the oldest rows are forgotten.
 const MAX_OUTBOXES: usize = 100;
@@ -33,6 +34,8 @@ pub(super) struct IdGenerations {
     counters: Option<Arc<IdCounters>>,
     /// The rows up to here were judged before this connection.
     judged_until: (i64, i64),
+    /// The order of the last transaction that has put a row back.
+    copying: Option<i64>,
     /// The table of the last row. `None` beside it if its ids are no numbers.
     last: Option<(Arc<Table>, Option<NumberedTable>)>,
 }
@@ -41,6 +44,7 @@ pub(super) struct IdGenerations {
 struct NumberedTable {
     name: Arc<str>,
     id_column: usize,
+    columns: RowColumns,
     /// The table as the rows with the last suffix have it.
     with_suffix: Arc<Table>,
 }
@@ -99,12 +103,40 @@ fn begin_generation(counter: &mut IdCounter, row: NumberedRow) {
     let forgotten = (counter.generations.len() + 1).saturating_sub(MAX_GENERATIONS);
     counter.generations.drain(..forgotten);
     counter.generations.push(generation);
-    (counter.used, counter.since_us) = (Vec::new(), row.commit_us);
+    (counter.used, counter.first_rows) = (Vec::new(), Vec::new());
+    (counter.since_us, counter.newest_us) = (row.commit_us, None);
 }
 
-/// Notes a row, and returns the suffix of its id. `is_new` says whether the row is known to be no earlier event.
-fn judge(counter: &mut IdCounter, row: NumberedRow, is_judged: bool, is_new: impl FnOnce() -> bool) -> Option<i64> {
-    if !is_judged && has_used(counter, row) && is_new() {
+fn checksum_of(row: RecentRow) -> u32 {
+    let mut checksum = crc32fast::Hasher::new_with_initial(row.content);
+    checksum.update(&row.time.unwrap_or(0).to_le_bytes());
+    checksum.finalize()
+}
+
+/// Whether a row with a used number is the row that had it, as after a purge that puts rows back. A doubt counts as a new
+/// event, because a consumer that handles an event twice does less harm than one that drops an event.
+fn is_copy(counter: &IdCounter, number: i64, row: RecentRow, follows_copy: bool) -> bool {
+    let first = counter.first_rows.iter().find(|(first, _)| *first == number);
+    match (first, row.time) {
+        // An application may well write the same event again after a restart.
+        (Some(_), None) if counter.used.first().is_some_and(|(lowest, _)| *lowest == number) => false,
+        (Some((_, checksum)), _) => *checksum == checksum_of(row),
+        // A transaction that has waited for a TRUNCATE can be dated a little before the last rows.
+        (None, Some(time)) => {
+            Some(time) <= counter.newest_us && (follows_copy || row.commit.saturating_sub(time) >= ROUNDING_US)
+        }
+        (None, None) => follows_copy,
+    }
+}
+
+/// Notes a row, and returns the suffix of its id. `is_new` says whether a row with a used number is no earlier event.
+fn judge(
+    counter: &mut IdCounter,
+    row: NumberedRow,
+    is_judged: bool,
+    is_new: impl FnOnce(&IdCounter) -> bool,
+) -> Option<i64> {
+    if !is_judged && has_used(counter, row) && is_new(counter) {
         begin_generation(counter, row);
     }
     let mut later = counter.generations.iter().rev();
@@ -163,19 +195,14 @@ impl IdGenerations {
     }
 
     /// Notes the outbox rows, and gives those with a reused number a table that has their generation.
-    pub(super) fn add_to_rows(&mut self, events: &mut [ChangeEvent], fields: &OutboxFields, read_rows: &ReadRows) {
+    pub(super) fn add_to_rows(&mut self, events: &mut [ChangeEvent], fields: &OutboxFields) {
         let table_of = |event: &ChangeEvent| outbox_row(event).map(|(table, _)| Arc::as_ptr(table));
         for rows in events.chunk_by_mut(|one, next| table_of(one) == table_of(next)) {
-            self.add_to_rows_of_table(rows, fields, read_rows);
+            self.add_to_rows_of_table(rows, fields);
         }
     }
 
-    fn add_to_rows_of_table(
-        &mut self,
-        events: &mut [ChangeEvent],
-        fields: &OutboxFields,
-        read_rows: &ReadRows,
-    ) -> Option<()> {
+    fn add_to_rows_of_table(&mut self, events: &mut [ChangeEvent], fields: &OutboxFields) -> Option<()> {
         let (counters, first) = (self.counters.as_mut()?, events.first()?);
         let table = outbox_row(first)?.0;
         self.last.take_if(|(last, _)| !Arc::ptr_eq(last, table));
@@ -191,8 +218,10 @@ impl IdGenerations {
         };
         let counter = counters.outboxes.entry(Arc::clone(&table.name));
         let counter = Arc::make_mut(counter.or_insert_with(|| Arc::new(new_counter())));
-        for event in events {
-            let cell = outbox_row(event).and_then(|(_, row)| row.values.get(table.id_column)?.bytes());
+        let count = events.len();
+        for (at, event) in events.iter_mut().enumerate() {
+            let values = outbox_row(event).map_or(&[][..], |(_, row)| &row.values);
+            let cell = values.get(table.id_column).and_then(CellValue::bytes);
             let Some(number) = cell.and_then(|text| str::from_utf8(text).ok()?.parse().ok()) else {
                 continue;
             };
@@ -209,8 +238,24 @@ impl IdGenerations {
                 commit_us,
                 order,
             };
-            let is_new = || commit_us > counters.backfilled_us && !read_rows.is_proven_copy(event);
-            if let Some(label) = judge(counter, row, is_judged, is_new) {
+            let describe = || table.columns.describe(values, commit_us);
+            let is_new = |counter: &IdCounter| {
+                let is_old = commit_us <= counters.backfilled_us
+                    || is_copy(counter, number, describe(), self.copying == Some(order));
+                self.copying = is_old.then_some(order);
+                !is_old
+            };
+            let label = judge(counter, row, is_judged, is_new);
+            if !is_judged
+                && counter.first_rows.len() < MAX_FIRST_ROWS
+                && counter.first_rows.iter().all(|(first, _)| *first != number)
+            {
+                counter.first_rows.push((number, checksum_of(describe())));
+            }
+            if !is_judged && at + 1 == count {
+                counter.newest_us = counter.newest_us.max(describe().time);
+            }
+            if let Some(label) = label {
                 table.add_suffix(&mut event.change, label);
             }
         }
@@ -233,10 +278,12 @@ impl NumberedTable {
     /// `None` unless the events get their ids from the table's integer key.
     fn new(table: &Arc<Table>, fields: &OutboxFields) -> Option<Self> {
         let id_column = find_column(table, fields.fields_for_table(table).id?.name()?)?;
-        let is_key = table.keyed && !table.id_restarts && RowColumns::new(table, fields).number == Some(id_column);
+        let columns = RowColumns::new(table, fields);
+        let is_key = table.keyed && !table.id_restarts && columns.number == Some(id_column);
         is_key.then(|| Self {
             name: name_in_log(table),
             id_column,
+            columns,
             with_suffix: Arc::clone(table),
         })
     }
@@ -287,11 +334,50 @@ mod tests {
         ) {
             let (mut counter, numbers) = (IdCounter::default(), generations.concat());
             let rows = || numbers.iter().enumerate().map(|(at, number)| row(at, *number));
-            let ids = Vec::from_iter(rows().map(|row| (row.number, judge(&mut counter, row, false, || true))));
+            let ids = Vec::from_iter(rows().map(|row| (row.number, judge(&mut counter, row, false, |_| true))));
             prop_assert_eq!(BTreeSet::from_iter(&ids).len(), ids.len());
             prop_assert!(ids[..generations[0].len()].iter().all(|(_, label)| label.is_none()));
-            let again = Vec::from_iter(rows().map(|row| (row.number, judge(&mut counter, row, true, || true))));
+            let again = Vec::from_iter(rows().map(|row| (row.number, judge(&mut counter, row, true, |_| true))));
             prop_assert_eq!(again, ids);
+        }
+    }
+
+    #[test]
+    fn a_row_with_a_used_number_is_a_copy_only_if_its_content_or_its_time_shows_that() {
+        // Its time is in seconds before its commit.
+        let stored = |content: u32, age: Option<i64>| RecentRow {
+            content,
+            time: age.map(|age| (1000 - age) * 1_000_000),
+            commit: 1_000_000_000,
+            ..RecentRow::default()
+        };
+        let counter = IdCounter {
+            used: vec![(1, 90)],
+            first_rows: Vec::from(
+                [(1, None), (2, None), (3, Some(500))].map(|(number, age)| (number, checksum_of(stored(7, age)))),
+            ),
+            newest_us: stored(0, Some(1)).time,
+            ..IdCounter::default()
+        };
+        let cases = [
+            ("a first row", 3, stored(7, Some(500)), false, true),
+            ("a backdated event", 3, stored(8, Some(500)), false, false),
+            ("a first row without a time", 2, stored(7, None), false, true),
+            ("the same event after a restart", 1, stored(7, None), false, false),
+            ("an old row", 50, stored(7, Some(60)), false, true),
+            (
+                "an event that has waited for a lock",
+                50,
+                stored(7, Some(1)),
+                false,
+                false,
+            ),
+            ("a recent row among copies", 89, stored(7, Some(1)), true, true),
+            ("an event among copies", 89, stored(7, Some(0)), true, false),
+            ("a row without a time", 50, stored(7, None), false, false),
+        ];
+        for (case, number, row, follows_copy, expected) in cases {
+            assert_eq!(is_copy(&counter, number, row, follows_copy), expected, "{case}");
         }
     }
 
@@ -316,9 +402,9 @@ mod tests {
         for (case, earlier, (number, delay), is_new, has_suffix) in cases {
             let mut counter = IdCounter::default();
             for (at, number) in earlier.iter().enumerate() {
-                assert_eq!(judge(&mut counter, row(at, *number), false, || true), None, "{case}");
+                assert_eq!(judge(&mut counter, row(at, *number), false, |_| true), None, "{case}");
             }
-            let label = judge(&mut counter, row(earlier.len() + delay, number), false, || is_new);
+            let label = judge(&mut counter, row(earlier.len() + delay, number), false, |_| is_new);
             assert_eq!(label.is_some(), has_suffix, "{case}");
         }
     }

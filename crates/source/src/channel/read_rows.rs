@@ -24,7 +24,7 @@ const MAX_STORED_OUTBOXES: usize = 8;
 const MAX_TABLES: usize = 10_000;
 const SECOND_US: i64 = 1_000_000;
 /// A column with whole seconds dates a new row less than this time before its commit.
-const ROUNDING_US: i64 = 2 * SECOND_US;
+pub(super) const ROUNDING_US: i64 = 2 * SECOND_US;
 
 /// If only a row's time shows that it is old, the row must have this age to count as archived. A new event can look a
 /// little old too, if the application's clock is slow or its transaction is long.
@@ -294,19 +294,6 @@ impl ReadRows {
             Some(outbox.age_of(columns.describe(&row.values, commit_of(event))))
         });
         age.unwrap_or(RowAge::New)
-    }
-
-    /// Whether the row's time shows that a used number belongs to the same event. The row itself may be noted already.
-    pub(super) fn is_proven_copy(&self, event: &ChangeEvent) -> bool {
-        let mut remembered = self.lock();
-        let is_copy = outbox_row(event).and_then(|(table, row)| {
-            let (_, columns, outbox) = remembered.rows_of(table)?;
-            let (row, floor) = (columns.describe(&row.values, commit_of(event)), outbox.all.floor);
-            let is_old =
-                row.time? < row.commit - MIN_ARCHIVED_AGE_US && row.time < floor.time && row.commit > floor.commit;
-            Some(is_old || outbox.age_of(row) == RowAge::Copy)
-        });
-        is_copy.unwrap_or(false)
     }
 
     /// Whether a row of a former outbox is a copy of a row of `outbox`, which is `None` if that name is not known. `pending` has

@@ -51,6 +51,9 @@ Outbox::new("CREATE TABLE outbox (id uuid DEFAULT gen_random_uuid(), <columns>, 
 ]);
 
 scenario!(truncate_and_put_the_recent_rows_back: #[ignore] postgres; SERIAL; [
+    Sql(["<event>"; 40].join("; ").leak()),
+    Stop,
+    Start,
     Sql("BEGIN; LOCK outbox; CREATE TEMP TABLE recent ON COMMIT DROP AS SELECT * FROM outbox WHERE id > 2;
          TRUNCATE outbox; INSERT INTO outbox SELECT * FROM recent; COMMIT"),
 ] => Duplicates);
