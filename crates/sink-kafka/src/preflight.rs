@@ -59,7 +59,9 @@ pub async fn check_kafka_sink(
             Some(true) => Some(Finding::bad("exactly_once", half_commits::refusal())),
             None => Some(Finding::bad(
                 "exactly_once",
-                diagnosis!("no broker has said which release it runs").with_remedy("run `tailpost check` again"),
+                diagnosis!("no broker has said which release it runs").with_remedy(
+                    "run `tailpost check` again; a broker before Kafka 2.4 needs `allow_half_commits: true`",
+                ),
             )),
         });
     }

@@ -68,6 +68,9 @@ fn exactly_once_halts_between_two_transactions_after_an_upgrade(bed: &Bed, proxy
     assert!(sent > 0);
     assert_eq!(bed.reader(&["events"]).all().len(), sent, "no transaction is aborted");
 
+    proxy.garble_release(true);
+    relay.checked(1, &["no broker has said which release it runs"]);
+    proxy.garble_release(false);
     relay.checked(1, &HALF_COMMITS);
     proxy.record_requests();
     relay.start();

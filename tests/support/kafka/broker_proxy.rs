@@ -62,6 +62,7 @@ struct Shared {
     refused: Mutex<Option<(String, [u8; 4])>>,
     request_limit: Mutex<Option<usize>>,
     metadata_version: Mutex<Option<i16>>,
+    garbles_release: AtomicBool,
     newest_produce_version: Mutex<Option<i16>>,
     write_error: Mutex<Option<i16>>,
     topic_error: Mutex<Option<(String, i16)>>,
@@ -150,6 +151,11 @@ impl BrokerProxy {
     /// Sets the highest `metadata.version` that the broker names; `None` for its own.
     pub fn claim_metadata_version(&self, version: Option<i16>) {
         *lock(&self.shared.metadata_version) = version;
+    }
+
+    /// Makes the feature that names the broker's release unreadable.
+    pub fn garble_release(&self, garbles: bool) {
+        self.shared.garbles_release.store(garbles, Ordering::SeqCst);
     }
 
     /// Sets the newest version of writes that the broker offers to new connections; `None` for its own.
@@ -288,6 +294,11 @@ impl Shared {
                     .windows(FEATURE.len())
                     .position(|bytes| bytes == FEATURE)
                     .map(|at| at + FEATURE.len());
+                if let Some(at) = feature_at.filter(|_| self.garbles_release.load(Ordering::SeqCst)) {
+                    // The name is then no UTF-8, which only tailpost's own client minds.
+                    answer.at = at - 1;
+                    answer.put(&[0xff]);
+                }
                 let produce_at = (frame[4..6] == [0, 0]).then_some(if version < 3 { 12 } else { 9 });
                 let changes = [
                     feature_at.zip(*lock(&self.metadata_version)),

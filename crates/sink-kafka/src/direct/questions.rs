@@ -12,7 +12,7 @@ use tailpost_config::KafkaConfig;
 use tokio::time::timeout;
 
 use super::connection::{BrokerConnection, ConnectionError, NEXT_ADDRESS_DELAY};
-use super::messages::{Address, Answer, Code, RequestBody};
+use super::messages::{Address, Answer, RequestBody};
 use super::settings::DirectSettings;
 use super::wire::ask;
 
@@ -38,11 +38,7 @@ async fn fetch_metadata_version(mut connection: BrokerConnection) -> Result<Opti
     let request = ApiVersionsRequest::default()
         .with_client_software_name(StrBytes::from_static_str("tailpost"))
         .with_client_software_version(StrBytes::from_static_str(env!("CARGO_PKG_VERSION")));
-    let features = match connection.call_in_version(&request, 3).await {
-        // Before Kafka 2.4, a broker refuses this version in an older format.
-        Err(error) if error.code == Code::BadMessage => return Ok(None),
-        answer => answer?.supported_features,
-    };
+    let features = connection.call_in_version(&request, 3).await?.supported_features;
     let metadata = features
         .iter()
         .find(|feature| feature.name.as_str() == "metadata.version");

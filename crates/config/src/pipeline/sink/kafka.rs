@@ -178,6 +178,7 @@ pub(super) fn kafka_section() -> Section<SinkConfig> {
         .with_cross_key_check(check_login_conflicts)
         .with_cross_key_check(check_tls_conflicts)
         .with_cross_key_check(check_direct_producer)
+        .with_cross_key_check(check_exactly_once_with_engine)
         .with_cross_key_check(warn_of_deltaforge_partitioner)
         .map_to_settings()
         .with_validation_only_keys([
@@ -225,6 +226,20 @@ fn check_direct_producer(reader: &mut ConfigReader<'_>, _: &ConfigField<'_>, key
     {
         let message = format!("`direct` lacks {missing}: remove `producer`, or change `client_conf`");
         keys.producer.reject_if_set_but_not_allowed(false, reader, &message);
+    }
+}
+
+/// Only the direct producer's connections can ask a broker for its release, and they have no OpenSSL engine.
+fn check_exactly_once_with_engine(reader: &mut ConfigReader<'_>, _: &ConfigField<'_>, keys: &mut KafkaKeys) {
+    let mut given = keys.client_conf.value.iter().flatten().map(|(name, _)| name);
+    if let (Ok(true), Ok(false)) = (&keys.exactly_once.value, &keys.allow_half_commits.value)
+        && let Some(name) = given.find(|name| name.starts_with("ssl.engine."))
+    {
+        let message = format!(
+            "clashes with `{name}` in `client_conf`, with which tailpost cannot ask the brokers for their release: \
+             remove one of them, or set `allow_half_commits: true` if no broker runs Kafka 4.3 or 4.4"
+        );
+        keys.exactly_once.reject_if_set_but_not_allowed(false, reader, &message);
     }
 }
 

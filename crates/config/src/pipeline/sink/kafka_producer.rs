@@ -233,6 +233,17 @@ mod tests {
     }
 
     #[test]
+    fn exactly_once_with_an_openssl_engine_is_refused_if_it_must_ask_for_the_release() {
+        let keys = "exactly_once: true, client_conf: {security.protocol: SSL, ssl.engine.location: e}";
+        assert!(
+            choose(keys).contains("clashes with `ssl.engine.location`"),
+            "{}",
+            choose(keys)
+        );
+        assert!(choose(&format!("{keys}, allow_half_commits: true")).starts_with("`librdkafka`"));
+    }
+
+    #[test]
     fn the_prefix_topic_and_a_needless_permission_are_refused() {
         for (keys, words) in [
             ("client_conf: {topic.acks: 1}", "expected `acks`"),
