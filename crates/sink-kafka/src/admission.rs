@@ -8,11 +8,13 @@ use tailpost_core::report::finding::Finding;
 use tailpost_sink::ReturnReason;
 
 use super::KafkaSink;
+use super::diagnosis::producer_activity::ASSUMED_TO_FIT;
 use super::error::{missing_key_error, unknown_partition_error};
 use super::exactly_once::committing::KafkaTransactionState;
 use super::probe::{ProbeSend, ProbeStage};
 use super::size::{SizeVerdict, single_record_batch_bytes};
 use super::topic_writer::TopicWriter;
+use super::topics::limits::DEFAULT_LIMIT;
 use super::topics::timestamps::now_ms;
 
 /// A longer pause between two records means that the relay had run out of events.
@@ -149,7 +151,10 @@ impl KafkaSink {
                 partition: writer.choose_partition(record),
             });
         }
-        let opaque = context.track_in_flight_record(seq.0, size);
+        let mut opaque = context.track_in_flight_record(seq.0, size);
+        if limits.is_limit_assumed && size <= context.assumed.batch_bytes().unwrap_or(DEFAULT_LIMIT) {
+            opaque |= ASSUMED_TO_FIT;
+        }
         if let Err(error) = self.reports.lock_producer().send(writer, record, opaque) {
             context.activity.untrack_outstanding_record(opaque);
             return Err(DeferReason::Producer(error));

@@ -26,11 +26,12 @@ use tailpost_sink::KafkaSinkError;
 use tokio::sync::Notify;
 
 use super::diagnosis::Destinations;
-use super::diagnosis::producer_activity::{GROUP_END, POSITION, ProducerActivity, SEQ};
+use super::diagnosis::producer_activity::{ASSUMED_TO_FIT, GROUP_END, POSITION, ProducerActivity, SEQ};
 use super::error::{
     checkpoint_delivery_error, delivery_error, missing_key_error, producer_creation_error, unknown_partition_error,
 };
 use super::librdkafka::retry_log;
+use super::topics::assumptions::AssumedLimits;
 
 /// librdkafka's default for `batch.size`.
 pub(crate) const DEFAULT_BATCH_SIZE: u64 = 1_000_000;
@@ -146,6 +147,7 @@ pub(crate) struct SinkProducerContext {
     waiting: Mutex<KafkaWaitReason>,
     destinations: Mutex<Destinations>,
     pub(crate) bootstrap: BootstrapState,
+    pub(crate) assumed: AssumedLimits,
     /// Whether the producer uses transactions. If so, a delivered record is acknowledged only by the commit.
     transactional: bool,
     /// Whether records may name their partition. A named partition may not exist.
@@ -167,6 +169,7 @@ impl SinkProducerContext {
         acks: Acks,
         handles: Arc<SinkHandles>,
         bootstrap: BootstrapState,
+        assumed: AssumedLimits,
         transactional: bool,
         names_partitions: bool,
     ) -> Self {
@@ -178,6 +181,7 @@ impl SinkProducerContext {
             waiting: Mutex::default(),
             destinations: Mutex::default(),
             bootstrap,
+            assumed,
             transactional,
             names_partitions,
             unwritten: AtomicBool::new(false),
@@ -193,7 +197,7 @@ impl SinkProducerContext {
     }
 
     /// Counts a record that is about to be sent, and returns its opaque value. That has the size of a pointer, so on a
-    /// 32-bit machine only 29 bits of the sequence number fit.
+    /// 32-bit machine only 28 bits of the sequence number fit.
     pub(crate) fn track_in_flight_record(&self, seq: u64, bytes: u64) -> usize {
         let opaque = self.activity.track_outstanding_record(seq as usize);
         if bytes > DEFAULT_BATCH_SIZE {
@@ -239,6 +243,15 @@ impl SinkProducerContext {
         lacks_key: bool,
         explain: impl Fn(Diagnosis) -> Diagnosis,
     ) {
+        match error.rdkafka_error_code() {
+            Some(RDKafkaErrorCode::InvalidTimestamp) => self.assumed.note_refused_timestamp(),
+            Some(RDKafkaErrorCode::MessageSizeTooLarge | RDKafkaErrorCode::MessageBatchTooLarge)
+                if opaque & ASSUMED_TO_FIT != 0 =>
+            {
+                self.assumed.note_refused_size()
+            }
+            _ => {}
+        }
         let failure = match error.rdkafka_error_code() {
             // The record failed because its transaction failed. The next commit reports the real cause.
             _ if self.transactional && is_caused_by_other_failure(error) => None,

@@ -29,9 +29,14 @@ pub(crate) fn delivery_error(error: &KafkaError, topic: &str, provider: KafkaPro
             DeliveryErrorKind::Record(RecordFault::TooLarge),
             "raise segment.bytes of the topic",
         ),
-        Code::InvalidMessage | Code::InvalidRecord | Code::InvalidDifferentRecord | Code::InvalidTimestamp => (
+        Code::InvalidMessage | Code::InvalidRecord | Code::InvalidDifferentRecord => (
             DeliveryErrorKind::Record(RecordFault::Refused),
             "give the event a key if the topic is compacted, or else look for the reason in the broker's log",
+        ),
+        // No event is at fault: the next session gives the record the time of sending.
+        Code::InvalidTimestamp => (
+            DeliveryErrorKind::Unavailable,
+            "none, because the record is sent again with the present time; if this lasts, check the clocks",
         ),
         Code::InvalidTopic => (
             DeliveryErrorKind::Record(RecordFault::UnknownTopic),
@@ -127,9 +132,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_cluster_policy_violation_counts_as_unavailable_and_not_as_a_record_fault() {
-        let error = KafkaError::MessageProduction(RDKafkaErrorCode::PolicyViolation);
-        let error = delivery_error(&error, "orders", KafkaProvider::from_addresses(""));
-        assert_eq!(error.kind, DeliveryErrorKind::Unavailable);
+    fn a_policy_violation_and_a_refused_timestamp_are_no_fault_of_the_record() {
+        for code in [RDKafkaErrorCode::PolicyViolation, RDKafkaErrorCode::InvalidTimestamp] {
+            let error = KafkaError::MessageProduction(code);
+            let error = delivery_error(&error, "orders", KafkaProvider::from_addresses(""));
+            assert_eq!(error.kind, DeliveryErrorKind::Unavailable);
+        }
     }
 }

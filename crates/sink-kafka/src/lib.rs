@@ -56,6 +56,7 @@ use tokio_util::task::AbortOnDropHandle;
 pub(crate) use topics::LastSessionTopics;
 use topics::TopicCatalog;
 pub use topics::UnknownTopicPolicy;
+use topics::assumptions::{AssumedLimits, RefusalCounts};
 
 /// Pause between two checks whether the brokers are back or a missing topic exists.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
@@ -76,6 +77,7 @@ pub struct KafkaSinkParts {
     pub timestamp_field: String,
     /// The smallest batch size that any topic has required so far. It is kept from one session to the next.
     pub batch_limit: Arc<AtomicU64>,
+    pub refusals: Arc<RefusalCounts>,
     pub remembered_topics: LastSessionTopics,
 }
 
@@ -126,6 +128,7 @@ impl KafkaSink {
             names_partitions,
             timestamp_field,
             batch_limit,
+            refusals,
             remembered_topics,
         } = parts;
         // Clear the problem that the previous session reported. If it persists, the new producer reports it again.
@@ -137,11 +140,14 @@ impl KafkaSink {
             transactional: transactions.is_some(),
             survives_refusals: false,
             names_partitions,
+            assumed: AssumedLimits::new(refusals),
             acks,
             handles,
             config: Arc::clone(&config),
         };
-        let batch_size = wanted_batch_size(&config).min(batch_limit.load(Ordering::Relaxed));
+        let batch_size = wanted_batch_size(&config)
+            .min(batch_limit.load(Ordering::Relaxed))
+            .min(settings.assumed.batch_bytes().unwrap_or(u64::MAX));
         let (producer, reports) = settings.create_producer(batch_size)?;
         let broker_probe = settings.spawn_broker_probe(&producer);
         Ok(Self {

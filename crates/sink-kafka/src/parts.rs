@@ -29,6 +29,7 @@ pub fn build_kafka_sink_parts(pipeline: &Pipeline, kafka: &config::KafkaConfig) 
         names_partitions: pipeline.processors.iter().any(has_partition_column),
         timestamp_field: describe_timestamp_origin(pipeline),
         batch_limit: Arc::new(AtomicU64::new(u64::MAX)),
+        refusals: Arc::default(),
         remembered_topics: LastSessionTopics::default(),
     }
 }

@@ -28,6 +28,7 @@ use super::error::producer_creation_error;
 use super::librdkafka::LibrdkafkaProducer;
 use super::record_producer::RecordProducer;
 use super::reports::DeliveryReportQueue;
+use super::topics::assumptions::AssumedLimits;
 use super::{RETRY_INTERVAL, diagnosis};
 
 const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
@@ -82,6 +83,7 @@ pub(crate) struct ProducerSettings {
     /// Whether the producer goes on after a refused record. That keeps the order only with one record in flight.
     pub(crate) survives_refusals: bool,
     pub(crate) names_partitions: bool,
+    pub(crate) assumed: AssumedLimits,
     pub(crate) acks: Acks,
     pub(crate) handles: Arc<SinkHandles>,
 }
@@ -99,6 +101,7 @@ impl ProducerSettings {
             self.acks.clone(),
             Arc::clone(&self.handles),
             BootstrapState::new(&self.config),
+            self.assumed.clone(),
             self.transactional,
             self.names_partitions,
         );

@@ -146,6 +146,7 @@ mod tests {
             transactional: false,
             survives_refusals: false,
             names_partitions: false,
+            assumed: Default::default(),
             acks: acks.clone(),
             handles,
         }

@@ -380,7 +380,8 @@ fn a_record_that_the_broker_refuses_is_found_and_dead_lettered() {
     let mut relay = bed.relay(&pipeline);
     relay.start();
     relay.wait_ready();
-    refused_in_batches(&bed, &mut relay, || (), too_large, ["too_large", "2"]);
+    // One attempt only: the refusals lower the assumed limit, until the sink itself tries the record alone.
+    refused_in_batches(&bed, &mut relay, || (), too_large, ["too_large", "1"]);
 }
 
 fn a_partition_that_is_missing_is_dead_lettered(exactly_once: bool) {

@@ -11,8 +11,10 @@ pub(crate) const POSITION: usize = 1 << (usize::BITS - 1);
 const SECOND: usize = 1 << (usize::BITS - 2);
 /// Flag in a message's opaque value: the record is the last one of its group. See the module `partition_queues`.
 pub(crate) const GROUP_END: usize = 1 << (usize::BITS - 3);
+/// Flag in a message's opaque value: the record is within a size limit that is only assumed, and so is its batch.
+pub(crate) const ASSUMED_TO_FIT: usize = 1 << (usize::BITS - 4);
 /// The bits of a message's opaque value that hold the sequence number.
-pub(crate) const SEQ: usize = GROUP_END - 1;
+pub(crate) const SEQ: usize = ASSUMED_TO_FIT - 1;
 
 /// Counters and flags that show whether a producer makes progress.
 #[derive(Debug, Default)]

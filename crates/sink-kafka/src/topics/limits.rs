@@ -7,6 +7,7 @@ use tailpost_clients::kafka::settings::KafkaSettings;
 use tailpost_config as config;
 use tailpost_core::report::finding::Finding;
 
+use super::assumptions::AssumedLimits;
 use super::risks::check_risky_topic_settings;
 use super::timestamps::TimestampRange;
 use crate::request_limit::max_batch_bytes_in_request;
@@ -30,7 +31,7 @@ pub(crate) struct TopicLimits {
     pub(crate) shape: TopicPartitions,
     /// The largest record batch that the topic accepts, in bytes.
     pub(crate) limit: u64,
-    /// Whether the topic may accept more than `limit`, because its settings could not be read.
+    /// Whether `limit` is only an assumption, because the topic's settings could not be read.
     pub(crate) is_limit_assumed: bool,
     pub(crate) is_limited_by_segment: bool,
     /// The largest request that the brokers read, in bytes; `None` if they do not tell.
@@ -52,28 +53,21 @@ impl TopicLimits {
         settings: &KafkaSettings,
         request_limit: Option<u64>,
         kafka: &config::KafkaConfig,
+        assumed: &AssumedLimits,
     ) -> Self {
         let limit: Option<u64> = settings.numeric_value("max.message.bytes");
         // A batch must also fit into one segment.
         let segment = settings.numeric_value("segment.bytes").unwrap_or(u64::MAX);
-        let mut warnings = check_risky_topic_settings(name, shape, settings);
-        if settings.0.is_empty() {
-            warnings.push(Finding::warning(
-                format!("topic {name}"),
-                "the Kafka user may not read the topic's max.message.bytes (ACL DESCRIBE_CONFIGS); only the broker \
-                 checks the size of records, and the default retention.ms is assumed",
-            ));
-        }
         Self {
             shape,
-            limit: limit.map_or(DEFAULT_LIMIT, |limit| limit.min(segment)),
+            limit: limit.or(assumed.batch_bytes()).unwrap_or(DEFAULT_LIMIT).min(segment),
             is_limit_assumed: limit.is_none(),
             is_limited_by_segment: Some(segment) < limit,
             request_limit,
             request_room: request_limit.map_or(u64::MAX, |limit| max_batch_bytes_in_request(limit, kafka, name)),
-            timestamps: TimestampRange::new(settings),
+            timestamps: TimestampRange::new(settings, assumed.timestamp_tolerance_ms()),
             needs_key: settings.has_cleanup_policy("compact"),
-            warnings,
+            warnings: check_risky_topic_settings(name, shape, settings),
         }
     }
 }

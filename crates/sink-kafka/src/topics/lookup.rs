@@ -257,13 +257,14 @@ impl TopicLookup {
         let request_limit = self.fetch_broker_settings(client, broker).request_limit;
         let shapes = shapes.wait().unwrap_or_default();
         let mut settings = settings.wait();
+        let assumed = &self.producer.context().assumed;
         let mut limits = |name: &str, shape| {
             let answer = settings
                 .as_mut()
                 .map_err(|code| *code)
                 .and_then(|all| all.remove(name).unwrap_or(Err(Code::Unknown)));
             settings_or_empty_if_hidden(name, answer)
-                .map(|settings| TopicLimits::new(name, shape, &settings, request_limit, &self.kafka))
+                .map(|settings| TopicLimits::new(name, shape, &settings, request_limit, &self.kafka, assumed))
         };
         let needed = match needed {
             Ok(shape) => Ok(limits(&self.needed, shape)?),

@@ -4,6 +4,7 @@
 //! are current until the relay runs out of events, and for [`MAX_LOOKUP_AGE`] at most. So a backlog needs few look-ups, however
 //! many bad events it has.
 
+pub(crate) mod assumptions;
 pub(crate) mod creation;
 pub(crate) mod dead_letters;
 pub(crate) mod limits;

@@ -11,10 +11,11 @@ use tailpost_clients::kafka::settings::KafkaSettings;
 use tailpost_core::record::{Header, Record};
 use tailpost_core::report::{diagnosis, log_failure};
 
+use super::assumptions::ASSUMED_MAX_AGE_MS;
+
 /// Holds the original timestamp, in milliseconds since 1970.
 const HEADER: &str = "tailpost-timestamp";
-/// Kafka's defaults, for a topic whose settings may not be read.
-const DEFAULT_RETENTION_MS: i64 = 7 * 24 * 3_600_000;
+/// Kafka's default, for a topic whose settings may not be read.
 const DEFAULT_AHEAD_MS: i64 = 3_600_000;
 /// Allowance for a broker whose clock is behind ours.
 const CLOCK_SKEW_MS: i64 = 60_000;
@@ -24,13 +25,14 @@ const CLOCK_SKEW_MS: i64 = 60_000;
 pub(crate) struct TimestampRange {
     max_age_ms: i64,
     max_ahead_ms: i64,
-
+    is_assumed: bool,
     warned_of_old: bool,
     warned_of_future: bool,
 }
 
 impl TimestampRange {
-    pub(crate) fn new(settings: &KafkaSettings) -> Self {
+    /// `tolerance_ms` replaces each limit for timestamps that `settings` lacks.
+    pub(crate) fn new(settings: &KafkaSettings, tolerance_ms: Option<i64>) -> Self {
         // A negative value means no limit.
         let limit = |name| {
             settings
@@ -41,20 +43,26 @@ impl TimestampRange {
         let either = limit("message.timestamp.difference.max.ms");
         let lower = |name| limit(name).into_iter().chain(either).min();
         let retention = match settings.has_cleanup_policy("delete") {
-            Some(false) => i64::MAX,
-            Some(true) | None => limit("retention.ms").unwrap_or(DEFAULT_RETENTION_MS),
+            Some(false) => Some(i64::MAX),
+            Some(true) | None => limit("retention.ms"),
         };
-        let before = lower("message.timestamp.before.max.ms").unwrap_or(i64::MAX);
-        let ahead = lower("message.timestamp.after.max.ms").unwrap_or(DEFAULT_AHEAD_MS);
+        let retained = retention.map_or(ASSUMED_MAX_AGE_MS, |ms| ms / 2);
+        let before = lower("message.timestamp.before.max.ms")
+            .map(|ms| ms / 2)
+            .or(tolerance_ms)
+            .unwrap_or(i64::MAX);
+        let ahead = lower("message.timestamp.after.max.ms")
+            .or(tolerance_ms)
+            .unwrap_or(DEFAULT_AHEAD_MS);
         let (max_age_ms, max_ahead_ms) = match settings.text_value("message.timestamp.type") {
             // The broker replaces every timestamp itself.
             Some("LogAppendTime") => (i64::MAX, i64::MAX),
-            _ => (retention.min(before) / 2, ahead - CLOCK_SKEW_MS.min(ahead / 2)),
+            _ => (retained.min(before), ahead - CLOCK_SKEW_MS.min(ahead / 2)),
         };
         Self {
             max_age_ms,
             max_ahead_ms,
-
+            is_assumed: retention.is_none(),
             warned_of_old: false,
             warned_of_future: false,
         }
@@ -68,7 +76,13 @@ impl TimestampRange {
     /// Gives the record the time of sending if its own is out of range. `field` names the origin of timestamps for the log.
     pub(crate) fn replace_if_out_of_range(&mut self, record: &mut Record, now_ms: i64, field: &str) {
         let age_ms = now_ms.saturating_sub(record.timestamp_ms);
-        let (warned, reason) = if age_ms > self.max_age_ms {
+        let (warned, reason) = if age_ms > self.max_age_ms && self.is_assumed {
+            (
+                &mut self.warned_of_old,
+                diagnosis!("the topic's settings cannot be read, so Kafka might delete or refuse an old record")
+                    .with_remedy("to keep older timestamps, grant the ACL DescribeConfigs on the topic"),
+            )
+        } else if age_ms > self.max_age_ms {
             (
                 &mut self.warned_of_old,
                 "the timestamp is older than half of the topic's retention.ms or message.timestamp.before.max.ms, so \
@@ -135,14 +149,15 @@ mod tests {
         let settings = settings
             .iter()
             .map(|(name, value)| (name.to_string(), value.to_string()));
-        TimestampRange::new(&KafkaSettings(settings.collect()))
+        TimestampRange::new(&KafkaSettings(settings.collect()), None)
     }
 
     #[test]
     fn topic_settings_decide_which_record_timestamps_are_replaced() {
         for (settings, age_ms, stays) in [
-            (&[][..], 3 * DAY, true),
-            (&[], 4 * DAY, false),
+            (&[][..], 600_000, true),
+            (&[], 600_001, false),
+            (&[("retention.ms", "604800000")], 3 * DAY, true),
             (&[], -DAY, false),
             (&[("retention.ms", "20000")], 10_000, true),
             (&[("retention.ms", "20000")], 10_001, false),
@@ -157,6 +172,19 @@ mod tests {
             let mut sent = record(age_ms);
             range(settings).replace_if_out_of_range(&mut sent, NOW, "");
             assert_eq!(sent == record(age_ms), stays, "{settings:?} {age_ms}");
+        }
+    }
+
+    #[test]
+    fn a_learned_tolerance_applies_only_to_a_topic_with_unknown_limits() {
+        let known = [("retention.ms", "-1"), ("message.timestamp.difference.max.ms", "-1")];
+        let known = KafkaSettings(known.map(|(name, value)| (name.to_owned(), value.to_owned())).into());
+        for (settings, stays) in [(KafkaSettings::default(), false), (known, true)] {
+            for age_ms in [-31_000, 31_000] {
+                let mut sent = record(age_ms);
+                TimestampRange::new(&settings, Some(30_000)).replace_if_out_of_range(&mut sent, NOW, "");
+                assert_eq!(sent == record(age_ms), stays, "{settings:?} {age_ms}");
+            }
         }
     }
 
