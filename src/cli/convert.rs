@@ -43,8 +43,8 @@ struct DebeziumArguments {
     /// The connector's configuration file, or `-` for stdin.
     #[arg(value_name = "FILE")]
     file: PathBuf,
-    /// The Kafka Connect worker's properties, environment variables or Compose file, for the converters and the Kafka
-    /// connection.
+    /// The Kafka Connect worker's properties, environment variables, Compose file or KafkaConnect resource, for the
+    /// converters and the Kafka connection.
     #[arg(long, value_name = "FILE")]
     worker: Option<PathBuf>,
     /// Write the pipeline to this file instead of stdout. The file must not exist yet.

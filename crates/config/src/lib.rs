@@ -37,7 +37,7 @@ use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
 
 pub use alerts::{AlertFile, load_alerts};
-pub use document::check_yaml_bracket_depth;
+pub use document::check_yaml_limits;
 pub use dsn::{MongodbDsn, MysqlDsn, MysqlHost, PostgresDsn};
 pub use environment::{Environment, ProcessEnvironment};
 pub use error::suggest::{is_nearly_equal, lowercase_alphanumerics};

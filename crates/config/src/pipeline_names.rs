@@ -40,7 +40,7 @@ pub fn list_files_with_pipeline_names(path: &Path, environment: impl Environment
 }
 
 fn pipeline_name_in_invalid_file(text: &str) -> Option<String> {
-    super::check_yaml_bracket_depth(text).ok()?;
+    super::document::check_yaml_bracket_depth(text).ok()?;
     let heading: FileHeading = serde_yaml::from_str(super::strip_byte_order_mark(text)).ok()?;
     (heading.kind == "Pipeline").then_some(heading.metadata.name)
 }

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde_yaml::Value;
-use tailpost_config::check_yaml_bracket_depth;
+use tailpost_config::check_yaml_limits;
 use tailpost_config::dsn::parse_unexpanded_settings;
 
 /// Keys whose values can hold secrets.
@@ -38,7 +38,7 @@ const SETS: [&str; 3] = ["tables", "prefixes", "ops"];
 /// # Errors
 /// Fails if either text is not valid YAML.
 pub fn describe_differences(expected: &str, found: &str) -> Result<Vec<String>, serde_yaml::Error> {
-    check_yaml_bracket_depth(found)?;
+    check_yaml_limits(found)?;
     let (expected, found) = (serde_yaml::from_str(expected)?, serde_yaml::from_str(found)?);
     let mut lines = Vec::new();
     collect_differences(&mut lines, &mut Vec::new(), Some(&expected), Some(&found));

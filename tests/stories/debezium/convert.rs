@@ -227,7 +227,7 @@ fn a_connector_that_routes_logical_messages_by_predicate_converts_and_runs() {
     runs_on_postgres(&Sample {
         file: "postgres-messages.json",
         worker: None,
-        code: 0,
+        code: 1,
         home: "public",
         ddl: &[],
         inserts: &[r#"SELECT pg_logical_emit_message(true, 'outbox',

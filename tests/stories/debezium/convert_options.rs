@@ -564,22 +564,30 @@ fn only_debeziums_byte_array_converter_has_a_delegate() {
 }
 
 #[test]
-fn a_guess_about_the_records_bytes_is_a_step_before_the_first_start() {
-    for (converter, option, value) in [
-        (JSON_CONVERTER, "key.converter", None),
-        (JSON_CONVERTER, "value.converter.schemas.enable", Some("${SCHEMAS}")),
+fn a_guess_about_the_records_bytes_is_left_to_the_user() {
+    const OPEN: &str = "not possible";
+    for (converter, option, value, heading) in [
+        (JSON_CONVERTER, "key.converter", None, OPEN),
+        (
+            JSON_CONVERTER,
+            "value.converter.schemas.enable",
+            Some("${SCHEMAS}"),
+            OPEN,
+        ),
         (
             JSON_CONVERTER,
             "transforms.outbox.table.expand.json.payload",
             Some("${env:EXPAND}"),
+            OPEN,
         ),
         (
             "io.debezium.converters.ByteArrayConverter",
             "value.converter.delegate.converter.type",
             Some(JSON_CONVERTER),
+            STEPS,
         ),
     ] {
         let ended = with_options(serde_json::json!({"value.converter": converter, option: value}));
-        assert_told(&ended, STEPS, option);
+        assert_told(&ended, heading, option);
     }
 }

@@ -156,13 +156,31 @@ fn line_and_column(text: &str, location: &Location) -> LineAndColumn {
     place
 }
 
-/// Rejects deeply nested brackets before parsing, because the YAML scanner takes quadratic time on them before our
-/// depth limit applies. Brackets in strings and comments also count, which is harmless: only a long run of unclosed
-/// brackets reaches the limit.
+/// Applies a pipeline file's limits to all documents of another text together. A syntax error passes, because the
+/// caller's own parser stops there too.
 ///
 /// # Errors
 /// The text must not be given to the YAML library.
-pub fn check_yaml_bracket_depth(text: &str) -> Result<(), serde_yaml::Error> {
+pub fn check_yaml_limits(text: &str) -> Result<(), serde_yaml::Error> {
+    check_yaml_bracket_depth(text)?;
+    let reading = YamlParseBudget::default();
+    let seed = NodeSeed {
+        reading: &reading,
+        depth: 0,
+    };
+    if text.len() > MAX_BYTES {
+        reading.exceeded.set(Some("1 MiB of text"));
+    } else {
+        _ = Deserializer::from_str(text).try_for_each(|document| seed.deserialize(document).map(drop));
+    }
+    let too_large = |limit| serde::de::Error::custom(format_args!("the file has more than {limit}"));
+    reading.exceeded.get().map(too_large).map_or(Ok(()), Err)
+}
+
+/// Rejects deeply nested brackets before parsing, because the YAML scanner takes quadratic time on them before our
+/// depth limit applies. Brackets in strings and comments also count, which is harmless: only a long run of unclosed
+/// brackets reaches the limit.
+pub(crate) fn check_yaml_bracket_depth(text: &str) -> Result<(), serde_yaml::Error> {
     let mut depth: usize = 0;
     for byte in text.bytes() {
         match byte {

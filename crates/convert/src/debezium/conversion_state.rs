@@ -1,7 +1,7 @@
 //! The state of a running conversion: the connector's unhandled options, the worker's options, and the report.
 
 use super::input::Platform;
-use super::settings::{ConnectorOption, ConnectorOptions};
+use super::settings::{ConnectorOption, ConnectorOptions, split_comma_list};
 use crate::report::{ConversionReport, OptionOutcome};
 use tailpost_config::yaml_writer::{YamlMapping, YamlNode};
 
@@ -55,7 +55,7 @@ impl ConversionState {
             let step = format!(
                 "the file assumes that this placeholder is `{assumed}`: otherwise, fill it in and convert again"
             );
-            self.report_required_manual_step(&given.option, step);
+            self.report_unsupported(&given.option, step);
         }
     }
 
@@ -75,6 +75,13 @@ impl ConversionState {
     /// producer.
     pub(super) fn omits_record_timestamps(&self) -> bool {
         self.platform == Platform::Server
+    }
+
+    /// Whether the Kafka producer has an interceptor for tracing, so that the worker has the tracing libraries.
+    pub(super) fn has_tracing_interceptor(&self) -> bool {
+        let mut owners = [Some(&self.settings), self.worker.as_ref()].into_iter().flatten();
+        let classes = owners.find_map(|options| options.get("producer.interceptor.classes"));
+        classes.is_some_and(|given| split_comma_list(&given.value).any(is_tracing_interceptor))
     }
 
     /// Sets `key` in the mapping at `path` of the pipeline file, and reports the connector option as converted.
@@ -232,6 +239,11 @@ impl ConversionState {
 /// letters is more likely a misspelt group of `regex`.
 pub(super) fn is_variable(placeholder: &str, regex: &str) -> bool {
     placeholder.contains(':') || is_variable_name(placeholder) && !regex.contains(&format!("<{placeholder}>"))
+}
+
+/// The classes of Debezium, OpenTelemetry and OpenTracing have this ending.
+pub(super) fn is_tracing_interceptor(class: &str) -> bool {
+    class.ends_with("TracingProducerInterceptor")
 }
 
 pub(super) fn is_variable_name(name: &str) -> bool {

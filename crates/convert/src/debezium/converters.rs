@@ -1,9 +1,7 @@
-//! Works out how the connector encodes keys, values and headers, from Kafka Connect's converters or Debezium Server's
-//! formats.
+//! Works out how the connector encodes keys, values and headers, from its converters.
 
 use super::cloudevents::CloudEventOptions;
 use super::conversion_state::ConversionState;
-use super::input::Platform;
 use super::registry::{RegistryConverterClass, RegistryConverters};
 use super::settings::ConnectorOption;
 
@@ -125,11 +123,7 @@ fn take_numeric_decimal_option(conversion: &mut ConversionState) -> Option<Conne
         (None, Some(worker)) => worker,
         _ => &mut conversion.settings,
     };
-    let names = [
-        "value.converter.decimal.format",
-        "format.value.decimal.format",
-        "json.output.decimal.format",
-    ];
+    let names = ["value.converter.decimal.format", "json.output.decimal.format"];
     let name = names.into_iter().find(|name| {
         owner
             .get(name)
@@ -138,17 +132,7 @@ fn take_numeric_decimal_option(conversion: &mut ConversionState) -> Option<Conne
     owner.take(name)
 }
 
-fn resolve_converter(
-    conversion: &mut ConversionState,
-    of: &str,
-    registry: &mut RegistryConverters,
-) -> (Converter, String) {
-    match conversion.platform {
-        Platform::Server => resolve_debezium_server_converter(conversion, of, registry),
-        Platform::Connect => resolve_kafka_connect_converter(conversion, of, registry),
-    }
-}
-
+pub(super) const JSON_CONVERTER: &str = "org.apache.kafka.connect.json.JsonConverter";
 /// The option of a binary converter that names its delegate, the converter for all non-binary values.
 const DELEGATE: &str = "delegate.converter.type";
 /// The prefix of the delegate converter's own options.
@@ -158,7 +142,7 @@ const DELEGATING_BYTE_ARRAY: &str = "io.debezium.converters.ByteArrayConverter";
 const BINARY_KEY: &str = "the file assumes that the key's column is not binary. A binary key would be sent in Base64, which changes \
      its partition: to keep its bytes, set `key: {from: COLUMN, as: bytes}` in place of all other key settings";
 
-fn resolve_kafka_connect_converter(
+fn resolve_converter(
     conversion: &mut ConversionState,
     of: &str,
     registry: &mut RegistryConverters,
@@ -168,7 +152,7 @@ fn resolve_kafka_connect_converter(
     let mut settings = conversion.settings.take_with_prefix(&sub);
     let cloud = take_confluent_format_option(conversion, of);
     if let (None, Some(given)) = (&own, &cloud)
-        && let Some(class) = RegistryConverterClass::from_format_name(&given.value, &settings)
+        && let Some(class) = RegistryConverterClass::from_format_name(&given.value)
     {
         registry.add(of, class, &given.option, settings);
         return (Converter::WithRegistry, given.option.clone());
@@ -361,7 +345,7 @@ fn convert_confluent_format(conversion: &mut ConversionState, of: &str, given: C
 /// Assumes a text converter when the connector's file names none and the worker's converter is not known.
 fn assume_text_converter(conversion: &mut ConversionState, of: &str, name: &str) -> (Converter, String) {
     if of != "header" {
-        conversion.report_required_manual_step(
+        conversion.report_unsupported(
             name,
             "the connector leaves this option to the Connect worker, and the file assumes a StringConverter. Debezium's \
              image has a JsonConverter by default, which writes other bytes: convert again with --worker and the \
@@ -369,70 +353,4 @@ fn assume_text_converter(conversion: &mut ConversionState, of: &str, name: &str)
         );
     }
     (Converter::Text, format!("{name}, assumed"))
-}
-
-fn resolve_debezium_server_converter(
-    conversion: &mut ConversionState,
-    of: &str,
-    registry: &mut RegistryConverters,
-) -> (Converter, String) {
-    let given = conversion.take_option(&format!("format.{of}"));
-    let own = conversion.take_option(&format!("format.{of}.schemas.enable"));
-    // This option applies to keys, values and headers alike, so it is not consumed here.
-    let common = conversion.settings.get("format.schemas.enable").cloned();
-    let schemas = own.or(common);
-    let option = match &given {
-        Some(given) => given.option.clone(),
-        None => format!(by_default!("debezium.format.{}"), of),
-    };
-    let format = given.as_ref().map_or("json", |given| &given.value).to_ascii_lowercase();
-    if of == "value" && format == "cloudevents" {
-        let mut settings = conversion.settings.take_with_prefix("format.value.");
-        settings.extend(schemas.map(|given| ("schemas.enable".to_owned(), given)));
-        return (
-            Converter::CloudEvents(CloudEventOptions::from_settings(conversion, &option, &settings)),
-            option,
-        );
-    }
-    let mut settings = conversion.settings.clone().take_with_prefix("format.");
-    settings.retain(|(name, _)| !matches!(name.split('.').next(), Some("key" | "value" | "header")));
-    settings.extend(conversion.settings.clone().take_with_prefix(&format!("format.{of}.")));
-    if let Some(class) = RegistryConverterClass::from_format_name(&format, &settings).filter(|_| of != "header") {
-        conversion.settings.take_with_prefix(&format!("format.{of}."));
-        settings.extend(schemas.map(|given| ("schemas.enable".to_owned(), given)));
-        registry.add(of, class, &option, settings);
-        return (Converter::WithRegistry, option);
-    }
-    let converter = match format.as_str() {
-        "json" | "jsonbytearray" => Converter::Json {
-            has_schemas: !schemas
-                .as_ref()
-                .is_some_and(|given| given.value_eq_ignore_case("false")),
-        },
-        "simplestring" | "binary" => Converter::Text,
-        _ => Converter::Other,
-    };
-    if let (Some(given), Converter::Json { .. }) = (&schemas, converter) {
-        conversion.report_if_flag_is_guessed(given, true);
-    }
-    let known = given.filter(|_| converter != Converter::Other);
-    for given in [known, schemas].into_iter().flatten() {
-        conversion.report_converted(&given.option, path_of_format_setting(of));
-    }
-    (converter, option)
-}
-
-/// Consumes the `format.` options that the key, value and header formats share, after all three have used them.
-pub(super) fn discard_shared_format_options(conversion: &mut ConversionState) {
-    conversion.take_option("format.schemas.enable");
-    for (name, given) in conversion.settings.clone().take_with_prefix("format.") {
-        if conversion
-            .report
-            .entries()
-            .iter()
-            .any(|entry| entry.option == given.option)
-        {
-            conversion.take_option(&format!("format.{name}"));
-        }
-    }
 }

@@ -6,7 +6,7 @@ use std::io;
 
 use serde::Deserialize;
 use serde_json::{Map, Value};
-use tailpost_config::check_yaml_bracket_depth;
+use tailpost_config::check_yaml_limits;
 use thiserror::Error;
 
 use super::expressions;
@@ -23,6 +23,8 @@ pub(super) enum Platform {
 pub(super) struct ConnectorInput {
     pub(super) platform: Platform,
     pub(super) settings: ConnectorOptions,
+    /// The name of the connector's `KafkaConnect`, which is empty if the label is missing; `None` outside Strimzi.
+    pub(super) strimzi_cluster: Option<String>,
 }
 
 /// The reason why a text is not a valid connector configuration.
@@ -65,14 +67,14 @@ pub enum InputError {
     #[error(
         "the file has no worker options: expected the properties of a Kafka Connect worker, with key.converter, \
          value.converter or bootstrap.servers, or its container's variables, such as BOOTSTRAP_SERVERS or \
-         CONNECT_KEY_CONVERTER"
+         CONNECT_KEY_CONVERTER, or Strimzi's KafkaConnect"
     )]
     NoWorker,
     #[error("the file has several workers with different options: expected only the worker that runs this connector")]
     SeveralWorkers,
 }
 
-const SOURCE: &str = "debezium.source.";
+pub(super) const SOURCE: &str = "debezium.source.";
 const SINK: &str = "debezium.sink.";
 
 pub(super) fn parse_connector(text: &str) -> Result<ConnectorInput, InputError> {
@@ -81,7 +83,7 @@ pub(super) fn parse_connector(text: &str) -> Result<ConnectorInput, InputError> 
     if text.trim_start().starts_with('{') {
         return parse_json(text);
     }
-    if is_strimzi_manifest(text) {
+    if is_kubernetes_manifest(text) {
         return parse_strimzi_manifest(text);
     }
     let properties = parse_properties(text)?;
@@ -98,7 +100,11 @@ pub(super) fn parse_connector(text: &str) -> Result<ConnectorInput, InputError> 
         }
     }
     let platform = if is_server { Platform::Server } else { Platform::Connect };
-    Ok(ConnectorInput { platform, settings })
+    Ok(ConnectorInput {
+        platform,
+        settings,
+        strimzi_cluster: None,
+    })
 }
 
 /// Detects input that starts with something foreign, such as a Markdown fence. Almost any text parses as properties,
@@ -117,7 +123,7 @@ fn refuse_unexpected_leading_text(text: &str) -> Result<(), InputError> {
         return Ok(());
     } else if first.starts_with('[') {
         return Err(InputError::Array);
-    } else if is_comment && lines.any(|(_, line)| line.starts_with('{')) && !is_strimzi_manifest(text) {
+    } else if is_comment && lines.any(|(_, line)| line.starts_with('{')) && !is_kubernetes_manifest(text) {
         "a comment before JSON"
     } else {
         return Ok(());
@@ -125,7 +131,7 @@ fn refuse_unexpected_leading_text(text: &str) -> Result<(), InputError> {
     Err(InputError::ForeignLine { line, what })
 }
 
-fn is_strimzi_manifest(text: &str) -> bool {
+pub(super) fn is_kubernetes_manifest(text: &str) -> bool {
     text.lines().any(|line| line.starts_with("kind:"))
 }
 
@@ -168,11 +174,15 @@ fn parse_connector_object(mut object: Map<String, Value>) -> Result<ConnectorInp
     Ok(ConnectorInput {
         platform: Platform::Connect,
         settings,
+        strimzi_cluster: None,
     })
 }
 
 /// Adds the members of a JSON object as options. A null member counts as not set.
-fn insert_json_options(settings: &mut ConnectorOptions, options: Map<String, Value>) -> Result<(), InputError> {
+pub(super) fn insert_json_options(
+    settings: &mut ConnectorOptions,
+    options: Map<String, Value>,
+) -> Result<(), InputError> {
     for (option, value) in options {
         let text = match value {
             Value::Null => continue,
@@ -186,15 +196,16 @@ fn insert_json_options(settings: &mut ConnectorOptions, options: Map<String, Val
     Ok(())
 }
 
+pub(super) fn list_resources(text: &str, kind: &str) -> Result<Vec<Value>, InputError> {
+    check_yaml_limits(text).map_err(InputError::Yaml)?;
+    let documents = serde_yaml::Deserializer::from_str(text).map(Value::deserialize);
+    let mut resources: Vec<Value> = documents.collect::<Result<_, _>>().map_err(InputError::Yaml)?;
+    resources.retain(|resource| resource["kind"] == kind);
+    Ok(resources)
+}
+
 fn parse_strimzi_manifest(text: &str) -> Result<ConnectorInput, InputError> {
-    check_yaml_bracket_depth(text).map_err(InputError::Yaml)?;
-    let mut connectors = Vec::new();
-    for document in serde_yaml::Deserializer::from_str(text) {
-        let document = Value::deserialize(document).map_err(InputError::Yaml)?;
-        if document.get("kind").and_then(Value::as_str) == Some("KafkaConnector") {
-            connectors.push(document);
-        }
-    }
+    let mut connectors = list_resources(text, "KafkaConnector")?;
     let document = match (connectors.pop(), connectors.len()) {
         (Some(document), 0) => document,
         (last, others) => {
@@ -215,7 +226,11 @@ fn parse_strimzi_manifest(text: &str) -> Result<ConnectorInput, InputError> {
             options.entry(option).or_insert_with(|| value.clone());
         }
     }
-    parse_connector_object(options)
+    let cluster = document["metadata"]["labels"]["strimzi.io/cluster"].as_str();
+    Ok(ConnectorInput {
+        strimzi_cluster: Some(cluster.unwrap_or_default().to_owned()),
+        ..parse_connector_object(options)?
+    })
 }
 
 /// Renames `producer.override.*` to `producer.*`, because the connector's option means the same as the worker's.
@@ -260,7 +275,9 @@ mod tests {
             r#"{{"name": "c", "config": {options}, "tasks": [], "type": "source", "initial_state": "STOPPED"}}"#
         );
         for text in [options, &framed, &format!("\u{feff}\n {framed}")] {
-            let ConnectorInput { platform, mut settings } = parse_connector(text).unwrap();
+            let ConnectorInput {
+                platform, mut settings, ..
+            } = parse_connector(text).unwrap();
             assert_eq!(platform, Platform::Connect);
             assert_eq!(settings.take("slot.name"), given("slot.name", "orders"));
             assert_eq!(settings.take("tasks.max"), given("tasks.max", "1"));
@@ -295,7 +312,9 @@ mod tests {
         assert_eq!(settings.take("table.include.list"), given("table.include.list", "a,b"));
         let text = "debezium.source.slot.name=s\ndebezium.sink.type=kafka\ndebezium.sink.kafka.producer.acks=all\n\
                     debezium.transforms=outbox\nquarkus.log.level=INFO\n";
-        let ConnectorInput { platform, mut settings } = parse_connector(text).unwrap();
+        let ConnectorInput {
+            platform, mut settings, ..
+        } = parse_connector(text).unwrap();
         assert_eq!(platform, Platform::Server);
         assert_eq!(settings.take("slot.name"), given("debezium.source.slot.name", "s"));
         assert_eq!(settings.take("sink.type"), given("debezium.sink.type", "kafka"));
@@ -320,14 +339,17 @@ mod tests {
     }
 
     #[test]
-    fn deeply_nested_yaml_is_refused_before_it_is_parsed() {
-        let text = format!("kind: KafkaConnector\nspec: {}", "[".repeat(2000));
-        for result in [
-            format!("{:?}", parse_connector(&text)),
-            format!("{:?}", super::super::worker::ConnectWorker::parse(&text)),
-            format!("{:?}", crate::describe_differences("{}", &text)),
-        ] {
-            assert!(result.contains("1,000 levels"), "{result}");
+    fn yaml_beyond_the_limits_of_a_pipeline_file_is_refused() {
+        let aliases = format!("{{a: &t {}, b: [{}]}}", "x".repeat(10_000), "*t,".repeat(1000));
+        for (spec, limit) in [("[".repeat(2000), "1,000 levels"), (aliases, "4 MiB of text")] {
+            let text = format!("kind: KafkaTopic\n---\nkind: KafkaConnector\nspec: {spec}");
+            for error in [
+                format!("{:?}", parse_connector(&text).err()),
+                format!("{:?}", super::super::worker::ConnectWorker::parse(&text, None).err()),
+                format!("{:?}", crate::describe_differences("{}", &text).err()),
+            ] {
+                assert!(error.contains(limit), "{error}");
+            }
         }
     }
 

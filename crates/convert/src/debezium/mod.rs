@@ -1,6 +1,7 @@
 //! Converts a Debezium connector's configuration, for Kafka Connect or Debezium Server, into a pipeline file.
 //!
-//! `input` parses the file into options under their Kafka Connect names. `transforms` reads the chain of transforms:
+//! `input` parses the file into options under their Kafka Connect names, and `server_formats` does so for Debezium
+//! Server's formats. `transforms` reads the chain of transforms:
 //! event routers become processors (`router`), and the other transforms are reported. `source`, `connection`,
 //! `converters`, `registry` and `sink` each consume their options. `known` explains the remaining options that it knows, and the
 //! rest are reported as unknown. Finally, `validated` checks the result as `tailpost validate` does, so that an option
@@ -35,6 +36,7 @@ mod output_validation;
 mod queues;
 mod registry;
 mod remaining_options;
+mod server_formats;
 mod settings;
 mod sink;
 mod source;
@@ -127,8 +129,16 @@ impl ConnectorDatabase {
 /// Fails if the text is not a connector's configuration, or the connector is of an unsupported class or has no event
 /// router.
 pub fn convert(connector: Connector<'_>) -> Result<Conversion, ConvertError> {
-    let ConnectorInput { platform, settings } = input::parse_connector(connector.text)?;
-    let worker = connector.worker.map(ConnectWorker::parse).transpose();
+    let ConnectorInput {
+        platform,
+        settings,
+        strimzi_cluster,
+    } = input::parse_connector(connector.text)?;
+    let worker = match (connector.worker, strimzi_cluster.as_deref()) {
+        (Some(text), cluster) => Some(ConnectWorker::parse(text, cluster)),
+        (None, Some(cluster)) => Some(ConnectWorker::find_beside_connector(connector.text, cluster)),
+        (None, None) => None,
+    };
     let mut conversion = ConversionState {
         platform,
         settings,
@@ -142,7 +152,10 @@ pub fn convert(connector: Connector<'_>) -> Result<Conversion, ConvertError> {
     for given in conversion.settings.take_options_with_empty_value() {
         conversion.report_not_needed(&given.option, "the option is empty");
     }
-    if let Some(worker) = worker.map_err(ConvertError::Worker)? {
+    if platform == Platform::Server {
+        server_formats::translate_formats_to_converters(&mut conversion);
+    }
+    if let Some(worker) = worker.transpose().map_err(ConvertError::Worker)? {
         worker.add_to_conversion(&mut conversion);
     }
     let class = conversion.take_option("connector.class").ok_or(ConvertError::NoClass)?;
@@ -156,7 +169,6 @@ pub fn convert(connector: Connector<'_>) -> Result<Conversion, ConvertError> {
     capture_lists::discard_ignored_lists(&mut conversion, database);
     let chain = transforms::take_and_parse_transforms(&mut conversion);
     let pipeline = build_pipeline(&mut conversion, database, chain)?;
-    converters::discard_shared_format_options(&mut conversion);
     remaining_options::report_remaining_options(&mut conversion);
     let pipeline = format!("{HEAD}{}", pipeline.to_text());
     output_validation::report_violations(&mut conversion.report, &pipeline);

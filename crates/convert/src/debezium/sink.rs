@@ -4,9 +4,9 @@ use rdkafka::ClientConfig;
 use rdkafka::error::KafkaError;
 
 use super::ConnectorDatabase;
-use super::conversion_state::ConversionState;
+use super::conversion_state::{ConversionState, is_tracing_interceptor};
 use super::input::Platform;
-use super::settings::ConnectorOption;
+use super::settings::{ConnectorOption, split_comma_list};
 use tailpost_config::yaml_writer::{YamlMapping, YamlNode};
 
 pub(super) const PATH: &str = "spec.sinks[].config";
@@ -328,6 +328,11 @@ fn convert_unmapped_producer_property(
             "tailpost partitions by key, like Java's default partitioner; to choose the partition yourself, store it \
              in a column and set `columns.partition`",
         ),
+        ("interceptor.classes", ..) if split_comma_list(&given.value).all(is_tracing_interceptor) => conversion
+            .report_behavior_difference(
+                option,
+                "tailpost creates no span for the producer: it passes the row's trace context on unchanged, in headers",
+            ),
         ("interceptor.classes", ..) => conversion.report_unsupported(option, "tailpost cannot run Java code"),
         _ => conversion.report_unsupported(
             option,

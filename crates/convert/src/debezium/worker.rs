@@ -1,22 +1,28 @@
-//! Reads the options of a Kafka Connect worker from its properties, or from the variables of its container.
+//! Reads the options of a Kafka Connect worker from its properties, the variables of its container, or Strimzi's
+//! `KafkaConnect`.
 //!
 //! The images of Debezium and Confluent turn `CONNECT_A_B` into the property `a.b`. But Debezium's image takes the
-//! brokers and the two converters only from variables without that prefix, and its converters default to JSON.
+//! brokers and the two converters only from variables without that prefix, and its converters default to JSON. So do
+//! Strimzi's.
 
 use std::collections::BTreeMap;
 
 use serde::Deserialize;
 use serde_yaml::Value;
-use tailpost_config::check_yaml_bracket_depth;
+use tailpost_config::check_yaml_limits;
 
 use super::conversion_state::{ConversionState, is_variable_name};
-use super::input::{InputError, parse_properties};
+use super::converters::JSON_CONVERTER;
+use super::input::{InputError, insert_json_options, is_kubernetes_manifest, list_resources, parse_properties};
 use super::settings::ConnectorOptions;
 
 const PREFIX: &str = "CONNECT_";
 const BROKERS: &str = "BOOTSTRAP_SERVERS";
 const CONVERTERS: [&str; 2] = ["KEY_CONVERTER", "VALUE_CONVERTER"];
-const JSON_CONVERTER: &str = "org.apache.kafka.connect.json.JsonConverter";
+const UNSEEN_VARIABLES: &str = "the worker gets more variables from `env_file` or `envFrom`, which can change this converter: run \
+     `env` in its container, and convert again with that output as --worker";
+const UNSEEN_RESOURCE: &str = "the connector leaves this option to its KafkaConnect, and the file assumes Strimzi's default, JSON \
+     with a schema: convert again with that resource as --worker";
 /// A worker's properties have at least one of these.
 const KNOWN: [&str; 4] = [
     "key.converter",
@@ -30,13 +36,21 @@ pub(super) struct ConnectWorker {
     options: ConnectorOptions,
     /// The variables that look like settings of a converter, but have no effect in this image.
     ignored_variables: Vec<String>,
-    has_unseen_variables: bool,
+    /// Why the converters are only a guess; `None` if they are known.
+    reason_for_guess: Option<&'static str>,
+    /// Whether Strimzi sets up TLS or a login for the brokers.
+    has_strimzi_security: bool,
 }
 
 impl ConnectWorker {
-    pub(super) fn parse(text: &str) -> Result<Self, InputError> {
+    /// `cluster` chooses among several of Strimzi's resources.
+    pub(super) fn parse(text: &str, cluster: Option<&str>) -> Result<Self, InputError> {
         let text = text.trim_start_matches('\u{feff}');
-        check_yaml_bracket_depth(text).map_err(InputError::Yaml)?;
+        check_yaml_limits(text).map_err(InputError::Yaml)?;
+        let is_manifest = is_kubernetes_manifest(text);
+        if is_manifest && let Some(worker) = Self::from_strimzi_resources(text, cluster)? {
+            return Ok(worker);
+        }
         let containers = list_containers(text);
         let mut workers = Vec::from_iter(containers.iter().filter_map(|container| {
             let image = container.recognise_image(containers.len() == 1)?;
@@ -46,8 +60,44 @@ impl ConnectWorker {
         match workers.pop() {
             Some(worker) if workers.is_empty() => Ok(worker),
             Some(_) => Err(InputError::SeveralWorkers),
+            None if is_manifest => Err(InputError::NoWorker),
             None => Self::from_properties(text),
         }
+    }
+
+    /// The worker of a `KafkaConnector`, from that connector's own file.
+    pub(super) fn find_beside_connector(text: &str, cluster: &str) -> Result<Self, InputError> {
+        let found = Self::from_strimzi_resources(text.trim_start_matches('\u{feff}'), Some(cluster))?;
+        Ok(found.unwrap_or_else(|| Self {
+            options: json_converters(property_name),
+            reason_for_guess: Some(UNSEEN_RESOURCE),
+            ..Self::default()
+        }))
+    }
+
+    /// `None` if the text has no `KafkaConnect`.
+    fn from_strimzi_resources(text: &str, cluster: Option<&str>) -> Result<Option<Self>, InputError> {
+        let resources = list_resources(text, "KafkaConnect")?;
+        let is_chosen =
+            |resource: &&serde_json::Value| resources.len() == 1 || resource["metadata"]["name"].as_str() == cluster;
+        let spec = match Vec::from_iter(resources.iter().filter(is_chosen))[..] {
+            [resource] => &resource["spec"],
+            _ if resources.is_empty() => return Ok(None),
+            _ => return Err(InputError::SeveralWorkers),
+        };
+        let mut options = json_converters(property_name);
+        insert_json_options(&mut options, spec["config"].as_object().cloned().unwrap_or_default())?;
+        if let Some(brokers) = spec["bootstrapServers"].as_str() {
+            options.insert("bootstrap.servers", "bootstrapServers", brokers);
+        }
+        if !spec["tracing"].is_null() {
+            options.insert("producer.interceptor.classes", "tracing", "TracingProducerInterceptor");
+        }
+        Ok(Some(Self {
+            options,
+            has_strimzi_security: !spec["tls"].is_null() || !spec["authentication"].is_null(),
+            ..Self::default()
+        }))
     }
 
     fn from_properties(text: &str) -> Result<Self, InputError> {
@@ -73,16 +123,31 @@ impl ConnectWorker {
                      `tailpost verify --follow`",
                 );
             }
-            if self.has_unseen_variables {
-                conversion.report_required_manual_step(
-                    &option,
-                    "the worker gets more variables from `env_file` or `envFrom`, which can change this converter: run \
-                     `env` in its container, and convert again with that output as --worker",
-                );
+            if let Some(reason) = self.reason_for_guess {
+                conversion.report_unsupported(&option, reason);
             }
+        }
+        if self.has_strimzi_security {
+            conversion.report_required_manual_step(
+                "tls, authentication",
+                "Strimzi takes the certificates and credentials for the brokers from Secrets: set the sink's `tls` and `auth`",
+            );
         }
         conversion.worker = Some(self.options);
     }
+}
+
+/// `spell` turns a converter's variable into its name for the report.
+fn json_converters(spell: fn(&str) -> String) -> ConnectorOptions {
+    let mut options = ConnectorOptions::default();
+    for name in CONVERTERS {
+        options.insert(
+            property_name(name),
+            format!(by_default!("{}"), spell(name)),
+            JSON_CONVERTER,
+        );
+    }
+    options
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -117,13 +182,12 @@ impl Container {
     }
 
     fn to_worker(&self, image: WorkerImage) -> ConnectWorker {
-        let mut options = ConnectorOptions::default();
         let is_debezium = image == WorkerImage::Debezium;
-        if is_debezium {
-            for name in CONVERTERS {
-                options.insert(property_name(name), format!(by_default!("{}"), name), JSON_CONVERTER);
-            }
-        }
+        let mut options = if is_debezium {
+            json_converters(str::to_owned)
+        } else {
+            ConnectorOptions::default()
+        };
         let mut ignored = Vec::new();
         for (variable, value) in &self.variables {
             let name = variable.strip_prefix(PREFIX).unwrap_or(variable);
@@ -143,7 +207,8 @@ impl Container {
         ConnectWorker {
             options,
             ignored_variables: ignored.into_iter().map(|(variable, ..)| variable.clone()).collect(),
-            has_unseen_variables: self.has_unseen_variables,
+            reason_for_guess: self.has_unseen_variables.then_some(UNSEEN_VARIABLES),
+            has_strimzi_security: false,
         }
     }
 }
@@ -264,7 +329,7 @@ mod tests {
              - {name: CONNECT_KEY_CONVERTER_SCHEMAS_ENABLE, value: 'false'}\n",
             r#"[{"Config": {"Env": ["KEY_CONVERTER=K", "CONNECT_KEY_CONVERTER_SCHEMAS_ENABLE=false"]}}]"#,
         ] {
-            let mut options = ConnectWorker::parse(text).unwrap().options;
+            let mut options = ConnectWorker::parse(text, None).unwrap().options;
             let values =
                 ["key.converter", "key.converter.schemas.enable"].map(|name| options.take(name).unwrap().value);
             assert_eq!(values, ["K", "false"], "{text}");
@@ -285,10 +350,6 @@ mod tests {
                 "BOOTSTRAP_SERVERS=k:1\nKEY_CONVERTER_SCHEMAS_ENABLE=false",
                 Some("KEY_CONVERTER_SCHEMAS_ENABLE"),
             ),
-            (
-                "services: {c: {image: debezium/connect, env_file: more}}",
-                Some("key.converter"),
-            ),
         ] {
             let worker = Some(worker);
             let converted = convert(Connector { text, worker }).unwrap();
@@ -299,16 +360,91 @@ mod tests {
         }
     }
 
+    const CONNECTOR: &str = "kind: KafkaConnector\nmetadata: {labels: {strimzi.io/cluster: b}}\nspec: {class: PostgresConnector, \
+        config: {plugin.name: pgoutput, database.hostname: h, table.include.list: public.outbox, transforms: o, \
+        transforms.o.type: io.debezium.transforms.outbox.EventRouter, value.converter: StringConverter}}\n";
+
+    fn kafka_connect(name: &str, spec: &str) -> String {
+        format!("---\nkind: KafkaConnect\nmetadata: {{name: {name}}}\nspec: {{bootstrapServers: '{name}:1', {spec}}}\n")
+    }
+
+    #[test]
+    fn strimzis_worker_is_read_from_either_file_and_defaults_to_json_with_a_schema() {
+        let plain = "config: {key.converter.schemas.enable: false}";
+        for (workers, has_schema) in [
+            (kafka_connect("b", ""), true),
+            (kafka_connect("b", plain), false),
+            (kafka_connect("a", plain) + &kafka_connect("b", ""), true),
+        ] {
+            let both = format!("{CONNECTOR}{workers}");
+            for (text, worker) in [(&*both, None), (&both, Some(&*both)), (CONNECTOR, Some(&workers))] {
+                let converted = convert(Connector { text, worker }).unwrap();
+                let file = &converted.pipeline;
+                assert!(converted.report.is_complete(), "{}", converted.report);
+                assert!(file.contains("key_as: json") && file.contains("b:1"), "{file}");
+                assert_eq!(file.contains("key_schema: derived"), has_schema, "{file}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_guessed_converter_leaves_the_file_incomplete() {
+        let placeholder = kafka_connect("b", "config: {key.converter.schemas.enable: '${X}'}");
+        let unseen = "services: {c: {image: debezium/connect, env_file: more}}";
+        for worker in [None, Some(unseen), Some("bootstrap.servers=k:1"), Some(&placeholder)] {
+            let report = convert(Connector {
+                text: CONNECTOR,
+                worker,
+            })
+            .unwrap()
+            .report;
+            let is_open = |option| report.needs_manual_work(option);
+            assert!(
+                is_open("key.converter") || is_open("key.converter.schemas.enable"),
+                "{report}"
+            );
+            assert!(!is_open("value.converter"), "{report}");
+        }
+    }
+
+    #[test]
+    fn a_worker_that_traces_its_producer_gives_the_trace_column() {
+        let interceptor =
+            "config: {producer.interceptor.classes: io.debezium.tracing.DebeziumTracingProducerInterceptor}";
+        for (spec, traces) in [
+            ("", false),
+            ("tracing: {type: opentelemetry}", true),
+            (interceptor, true),
+        ] {
+            let text = &format!("{CONNECTOR}{}", kafka_connect("b", spec));
+            let converted = convert(Connector { text, worker: None }).unwrap();
+            assert!(converted.report.is_complete(), "{}", converted.report);
+            assert_eq!(
+                converted.pipeline.contains("trace: tracingspancontext"),
+                traces,
+                "{spec}"
+            );
+        }
+    }
+
     #[test]
     fn a_file_without_a_worker_or_with_different_workers_is_refused() {
-        for text in ["{\"key.converter\": \"x\"}", "PATH=/bin\n", ""] {
+        for text in [
+            "{\"key.converter\": \"x\"}",
+            "PATH=/bin\n",
+            "",
+            "kind: KafkaConnector\nspec:\n  config:\n    key.converter: K\n",
+        ] {
             assert!(
-                matches!(ConnectWorker::parse(text), Err(InputError::NoWorker)),
+                matches!(ConnectWorker::parse(text, None), Err(InputError::NoWorker)),
                 "{text}"
             );
         }
         let two = "a: {environment: [KEY_CONVERTER=one]}\nb: {environment: [KEY_CONVERTER=two]}";
-        assert!(matches!(ConnectWorker::parse(two), Err(InputError::SeveralWorkers)));
-        assert!(ConnectWorker::parse(&two.replace("two", "one")).is_ok());
+        assert!(matches!(
+            ConnectWorker::parse(two, None),
+            Err(InputError::SeveralWorkers)
+        ));
+        assert!(ConnectWorker::parse(&two.replace("two", "one"), None).is_ok());
     }
 }

@@ -5,7 +5,7 @@ use crate::debezium::conversion_state::ConversionState;
 use crate::debezium::converters::simple_class_name;
 use tailpost_config::yaml_writer::YamlMapping;
 
-pub(super) const URL: &str = "apicurio.registry.url";
+pub(in crate::debezium) const URL: &str = "apicurio.registry.url";
 
 /// Also sets the encoding's subject.
 pub(super) fn convert_subject_and_version(

@@ -3,7 +3,7 @@
 //! A converter derives its schema from the column's type, or from each payload. Neither is in the connector's file. So
 //! the pipeline uses the schemas that the connector has registered, and thereby writes the same ids.
 
-mod apicurio;
+pub(super) mod apicurio;
 mod confluent;
 mod login;
 
@@ -40,16 +40,15 @@ impl RegistryConverterClass {
         Some(Self { vendor, format })
     }
 
-    /// Reads a format of Debezium Server or of Confluent's managed connectors. `settings` are the converter's own.
-    pub(super) fn from_format_name(name: &str, settings: &[(String, ConnectorOption)]) -> Option<Self> {
-        let is_apicurio = settings.iter().any(|(name, _)| name == apicurio::URL);
-        let (vendor, format) = match name.to_ascii_lowercase().as_str() {
-            "avro" if is_apicurio => (ConverterVendor::Apicurio, SchemaFormat::Avro),
-            "avro" => (ConverterVendor::Confluent, SchemaFormat::Avro),
-            "protobuf" => (ConverterVendor::Confluent, SchemaFormat::Protobuf),
-            "json_sr" => (ConverterVendor::Confluent, SchemaFormat::JsonSchema),
+    /// Reads a format of Confluent's managed connectors.
+    pub(super) fn from_format_name(name: &str) -> Option<Self> {
+        let format = match name.to_ascii_lowercase().as_str() {
+            "avro" => SchemaFormat::Avro,
+            "protobuf" => SchemaFormat::Protobuf,
+            "json_sr" => SchemaFormat::JsonSchema,
             _ => return None,
         };
+        let vendor = ConverterVendor::Confluent;
         Some(Self { vendor, format })
     }
 }

@@ -336,7 +336,7 @@ fn build_column_mapping(
 }
 
 /// Sets the column for the trace context. Debezium's router reads that column on its own if the worker supports
-/// tracing, so any tracing option is taken as a sign of that.
+/// tracing, so any tracing option or interceptor is taken as a sign of that.
 fn set_trace_column(
     conversion: &mut ConversionState,
     router: &mut Transform,
@@ -346,7 +346,8 @@ fn set_trace_column(
 ) {
     let own = router.settings.take("tracing.span.context.field");
     let traces = ["tracing.operation.name", "tracing.with.context.field.only"];
-    let is_meant = traces.iter().any(|name| router.settings.get(name).is_some());
+    let is_meant =
+        traces.iter().any(|name| router.settings.get(name).is_some()) || conversion.has_tracing_interceptor();
     match (own, outboxes.trace) {
         (Some(given), _) => {
             let column = conversion.value_in_pipeline_syntax(&given);
