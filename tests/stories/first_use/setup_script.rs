@@ -178,6 +178,35 @@ fn init_takes_a_name_with_a_quote_and_prints_no_escape_character(db: Db) {
 }
 
 #[test]
+fn a_superusers_script_leaves_only_the_emit_function_unless_the_database_has_another_slot() {
+    const BYPASS: &str = "SELECT pg_logical_emit_message(true, 'outbox', '{}')";
+    const TO_DO: &str = "To do: every role can write events";
+    let user = Newcomer::with_tables(Db::Postgres, "SELECT 1");
+    user.set_up(&["--new-outbox", "--topic", "t"]);
+    let Bed::Postgres(bed) = &user.bed else { unreachable!() };
+    let as_superuser = format!("psql -d '{}'", bed.postgres.admin_url);
+    let run = |psql: &str| user.run_in_shell(&format!("sed -n '/^-- 3\\./,$p' setup.sql | {psql} -v ON_ERROR_STOP=1"));
+    assert!(run(&psql(&user)).contains(TO_DO));
+    ask(
+        &user,
+        "SELECT pg_create_logical_replication_slot('<name>_other', 'pgoutput')::text",
+    );
+    assert!(run(&as_superuser).contains(TO_DO));
+    user.bed.app().run(BYPASS);
+
+    ask(&user, "SELECT pg_drop_replication_slot('<name>_other')::text");
+    for psql in [as_superuser, psql(&user)] {
+        assert!(!run(&psql).contains(TO_DO));
+    }
+    // The function's owner keeps the privilege, because the function needs it.
+    user.bed.app().run("SELECT outbox.emit('Order', '42', 'Placed', '{}')");
+    assert!(user.admin.door.open().unwrap().try_run(BYPASS).is_err());
+    user.bed
+        .admin()
+        .run(&user.bed.fill(&format!("SET ROLE <name>; {BYPASS}")));
+}
+
+#[test]
 fn the_script_of_a_message_outbox_creates_the_slot_last_so_that_earlier_events_arrive() {
     let user = Newcomer::with_tables(Db::Postgres, "SELECT 1");
     let mut relay = user.set_up(&["--new-outbox", "--topic", "t"]);

@@ -49,6 +49,8 @@ impl PostgresDiscovery {
         has_backfill: bool,
         marked_columns: &[String],
     ) -> Result<ServerSetup, PostgresError> {
+        const EMIT_FUNCTION: &str =
+            "SELECT FROM pg_proc WHERE pronamespace = to_regnamespace('outbox') AND proname = 'emit'";
         const DATABASE: &str = "SELECT session_user::text, pg_get_userbyid(datdba)::text, \
             has_database_privilege('public', oid, 'CONNECT') FROM pg_database WHERE datname = current_database()";
         let rows = self.control.query_rows(ACTION, DATABASE, &[]).await?;
@@ -89,13 +91,15 @@ impl PostgresDiscovery {
         let owner = format!("the {object}'s owner, {}", owners.replace(char::is_control, " "));
         setup.begin_section(&format!("2. As {owner}. This also fits into a migration."));
         setup.owner = Some(owner);
+        let functions = self.control.query_rows(ACTION, EMIT_FUNCTION, &[]).await?;
+        let has_emit_function = !functions.is_empty();
         match outbox {
             OutboxPlan::Table(table) => {
                 plan_read_grants(table, &role, &access, &mut setup);
                 self.plan_update_grant(table, &role, marked_columns, &mut setup).await?;
                 setup.grants_reading = !access.may_read || has_backfill && access.hides_rows;
             }
-            OutboxPlan::New(new) => self.plan_emit_function(new, &database_owner, &mut setup).await?,
+            OutboxPlan::New(new) => plan_emit_function(new, has_emit_function, &database_owner, &mut setup),
         }
         for statement in publication.set_logged {
             setup.add(statement, true);
@@ -107,6 +111,7 @@ impl PostgresDiscovery {
         let has_slot = self.control.query_slot(&config.slot).await?.is_some();
         let mut is_slot_used = has_slot;
         if let OutboxPlan::New(_) = outbox {
+            setup.add(revoke_emit_message(&role, &config.slot), !has_emit_function);
             plan_slot(&config.slot, has_slot, &mut setup);
             let readers = query_slot_readers(&self.control).await?;
             is_slot_used &= readers.iter().any(|reader| reader.slot() == config.slot);
@@ -229,40 +234,58 @@ END",
         setup.add(wrap_long_lines(&grant), !first_cell::<bool>(&rows, ACTION)?);
         Ok(())
     }
+}
 
-    async fn plan_emit_function(
-        &self,
-        new: &NewOutbox,
-        database_owner: &str,
-        setup: &mut ServerSetup,
-    ) -> Result<(), PostgresError> {
-        const FUNCTION: &str =
-            "SELECT FROM pg_proc WHERE pronamespace = to_regnamespace('outbox') AND proname = 'emit'";
-        let exists = !self.control.query_rows(ACTION, FUNCTION, &[]).await?.is_empty();
-        let create = include_str!("emit.sql").replace("MAX_BYTES", &new.max_event_bytes.to_string());
-        let grant_to_owner = match new.app_role {
-            Some(_) => "",
-            None => include_str!("grant_emit_to_owner.sql"),
-        };
-        setup.add("CREATE SCHEMA IF NOT EXISTS outbox".to_owned(), !exists);
-        // A second run must keep the function and its grants as they are.
-        let block = format!(
-            "DECLARE grantee regrole;\nBEGIN\n{create}{grant_to_owner}EXCEPTION WHEN duplicate_function THEN NULL;\nEND"
-        );
-        setup.add(do_block(&block), !exists);
-        if let Some(role) = new.app_role.as_deref().map(quote_identifier) {
-            setup.add(format!("GRANT USAGE ON SCHEMA outbox TO {role}"), true);
-            setup.add(format!("GRANT EXECUTE ON FUNCTION outbox.emit TO {role}"), true);
-        } else if exists {
-            return Ok(());
-        }
-        setup.other_steps.push(diagnosis!(
-            "once the slot exists, emit as the role {}: SELECT outbox.emit('Order', '42', 'Placed', \
-             '{{\"total\": 99}}')",
-            quote_identifier(new.app_role.as_deref().unwrap_or(database_owner))
-        ));
-        Ok(())
+fn plan_emit_function(new: &NewOutbox, exists: bool, database_owner: &str, setup: &mut ServerSetup) {
+    let create = include_str!("emit.sql").replace("MAX_BYTES", &new.max_event_bytes.to_string());
+    let grant_to_owner = match new.app_role {
+        Some(_) => "",
+        None => include_str!("grant_emit_to_owner.sql"),
+    };
+    setup.add("CREATE SCHEMA IF NOT EXISTS outbox".to_owned(), !exists);
+    // A second run must keep the function and its grants as they are.
+    let block = format!(
+        "DECLARE grantee regrole;\nBEGIN\n{create}{grant_to_owner}EXCEPTION WHEN duplicate_function THEN NULL;\nEND"
+    );
+    setup.add(do_block(&block), !exists);
+    if let Some(role) = new.app_role.as_deref().map(quote_identifier) {
+        setup.add(format!("GRANT USAGE ON SCHEMA outbox TO {role}"), true);
+        setup.add(format!("GRANT EXECUTE ON FUNCTION outbox.emit TO {role}"), true);
+    } else if exists {
+        return;
     }
+    setup.other_steps.push(diagnosis!(
+        "once the slot exists, emit as the role {}: SELECT outbox.emit('Order', '42', 'Placed', \
+             '{{\"total\": 99}}')",
+        quote_identifier(new.app_role.as_deref().unwrap_or(database_owner))
+    ));
+}
+
+/// Another slot's reader may need the function, and only a superuser can change its privileges.
+fn revoke_emit_message(role: &str, slot: &str) -> String {
+    let block = format!(
+        "DECLARE form regprocedure;
+BEGIN
+  FOR form IN SELECT oid FROM pg_proc WHERE proname = 'pg_logical_emit_message'
+    AND has_function_privilege('public', oid, 'EXECUTE') LOOP
+    IF NOT current_setting('is_superuser')::bool OR EXISTS (SELECT FROM pg_replication_slots
+      WHERE database = current_database() AND slot_name <> '{slot}') THEN
+      RAISE WARNING 'To do: every role can write events with pg_logical_emit_message. Unless '
+        'others need it, let a superuser revoke it as docs/application.md shows.';
+      RETURN;
+    END IF;
+    EXECUTE format('REVOKE EXECUTE ON FUNCTION %s FROM PUBLIC', form);
+    EXECUTE format('GRANT EXECUTE ON FUNCTION %s TO %I, %s', form,{BREAK}{},
+      (SELECT proowner::regrole FROM pg_proc WHERE oid = 'outbox.emit'::regproc));
+  END LOOP;
+END",
+        quote_literal(role)
+    );
+    format!(
+        "-- Without this, every role could write events, and bypass outbox.emit.\n\
+         -- Undo it for a pg_upgrade from 16 or earlier: see docs/operate/database-upgrade.md.\n{}",
+        do_block(&block)
+    )
 }
 
 /// A message is in no table, so only a slot that exists before it can keep it.
