@@ -3,8 +3,8 @@
 //! | sslmode (ssl-mode) | the server's certificate |
 //! |---|---|
 //! | prefer (preferred), require (required) | not looked at, unless root certificates are named: then as verify-ca |
-//! | verify-ca | must chain to the named root certificates, or to the system's |
-//! | verify-full (verify-identity) | the same, and must name the host |
+//! | verify-ca | must chain to the named root certificates |
+//! | verify-full (verify-identity) | must chain to those or else to the system's, and must name the host |
 //!
 //! A self-signed server certificate is accepted if it is itself one of the configured root certificates. libpq accepts
 //! such a server too. webpki alone would refuse a CA certificate that a server presents as its own.

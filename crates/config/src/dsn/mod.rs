@@ -96,6 +96,11 @@ pub enum DsnError {
     },
     #[error("`{given}` needs `{needed}`: otherwise any server with a publicly trusted certificate would be accepted")]
     WeakSystemRoots { given: &'static str, needed: &'static str },
+    #[error(
+        "`sslmode=verify-ca` needs `sslrootcert` or the file ~/.postgresql/root.crt: otherwise any server with a publicly \
+         trusted certificate would be accepted. For a public CA, use `sslmode=verify-full`"
+    )]
+    NoRootCertificate,
     #[error("`{option}` has no effect with `ssl-mode={mode}`: expected {expected}")]
     NoEffect {
         option: &'static str,
@@ -110,7 +115,7 @@ impl DsnError {
     pub(crate) fn is_about_file(&self) -> bool {
         match self {
             Self::Variable { cause, .. } => cause.is_about_file(),
-            error => matches!(error, Self::File { .. }),
+            error => matches!(error, Self::File { .. } | Self::NoRootCertificate),
         }
     }
 }

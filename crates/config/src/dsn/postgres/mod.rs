@@ -464,6 +464,10 @@ impl PostgresDsnBuilder {
                 });
                 mode
             }
+            Some(SslMode::VerifyCa) if !given("sslrootcert") => {
+                self.errors.push(DsnError::NoRootCertificate);
+                SslMode::VerifyCa
+            }
             Some(SslMode::Require) if self.root_cert.is_some() => SslMode::VerifyCa,
             Some(mode) => mode,
             None => SslMode::Unstated,

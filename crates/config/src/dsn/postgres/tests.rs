@@ -96,7 +96,6 @@ fn sslmode_and_certificate_files_are_parsed_and_validated() {
         ("disable", SslMode::Disable),
         ("prefer", SslMode::Prefer),
         ("require", SslMode::Require),
-        ("verify-ca", SslMode::VerifyCa),
         ("verify-full", SslMode::VerifyFull),
     ] {
         assert_eq!(parse(&format!("host=h sslmode={mode}")).ssl.mode, expected);
@@ -113,6 +112,7 @@ fn sslmode_and_certificate_files_are_parsed_and_validated() {
     );
     let system = parse("host=h sslrootcert=system").ssl;
     assert_eq!((system.mode, system.root_cert), (SslMode::VerifyFull, None));
+    assert!(message("host=h sslmode=verify-ca").contains("needs `sslrootcert`"));
     assert!(message("host=h sslmode=verify-ca sslrootcert=system").contains("needs `sslmode=verify-full`"));
     assert!(message(&format!("host=h sslcert={path}")).contains("`sslcert` without `sslkey`"));
     assert!(message(&format!("host=h sslkey={path}")).contains("`sslkey` without `sslcert`"));

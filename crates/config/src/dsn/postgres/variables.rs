@@ -27,11 +27,11 @@ const VARIABLES: [(&str, &str); 13] = [
 
 impl PostgresDsnBuilder {
     pub(super) fn apply_variables(&mut self, environment: &(impl Environment + ?Sized)) {
-        let has_own_mode = self.mode.is_some();
+        let prefers_system_roots = self.mode == Some(SslMode::VerifyFull);
         for (variable, option) in VARIABLES {
-            // Where libpq's variable asks for verification, libpq's own file has the CA.
+            // libpq's own file has the CA, except that a DSN's `verify-full` means the system's CAs.
             let default = || {
-                let is_needed = option == "sslrootcert" && !has_own_mode && self.is_verified();
+                let is_needed = option == "sslrootcert" && !prefers_system_roots && self.is_verified();
                 let home = environment.libpq_variable("HOME").filter(|_| is_needed)?;
                 Some(home + "/.postgresql/root.crt").filter(|path| Path::new(path).exists())
             };
@@ -124,13 +124,17 @@ mod tests {
     }
 
     #[test]
-    fn a_mode_from_the_variable_takes_the_ca_from_the_file_of_libpq() {
+    fn verify_ca_and_a_mode_from_the_variable_take_the_ca_from_the_file_of_libpq() {
         let home = tempfile::tempdir().unwrap();
         std::fs::create_dir(home.path().join(".postgresql")).unwrap();
         std::fs::write(home.path().join(".postgresql/root.crt"), "").unwrap();
         let variables = [("PGSSLMODE", "verify-full"), ("HOME", home.path().to_str().unwrap())];
         let variables = BTreeMap::from(variables.map(|(name, value)| (name.to_owned(), value.to_owned())));
-        for (dsn, expected) in [("host=h", true), ("host=h sslmode=verify-full", false)] {
+        for (dsn, expected) in [
+            ("host=h", true),
+            ("host=h sslmode=verify-ca", true),
+            ("host=h sslmode=verify-full", false),
+        ] {
             let ssl = PostgresDsn::parse_with_variables(dsn, &variables).unwrap().ssl;
             assert_eq!(format!("{ssl:?}").contains("root.crt"), expected, "{dsn}");
         }
