@@ -34,8 +34,8 @@ use std::collections::HashMap;
 use std::sync::{Arc, OnceLock};
 
 pub use dead_letter::{
-    DeadLetterBuilder, DeadLetterError, RestoredEvent, fields_of_key_conflict, is_malformed_outbox_library_row,
-    resolve_stored_target, restore_for_replay, was_refused_after_masking,
+    DeadLetterBuilder, DeadLetterError, RestoredEvent, fields_of_key_conflict, find_mask_rule_missing_in_record,
+    is_malformed_outbox_library_row, resolve_stored_target, restore_for_replay, was_refused_after_masking,
 };
 pub(crate) use encoding::RecordToEncode;
 pub use encoding::{EncodingFailure, EncodingStep, schema_fields_of_dead_letter, write_confluent_wire_format};

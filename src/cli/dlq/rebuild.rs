@@ -1,6 +1,6 @@
 //! Builds the record that a replay sends for a dead letter.
 //!
-//! A record that its target refused is sent again. An event that never became a record goes through the processors
+//! A record that its target refused is sent again, unless the file has a newer mask. An event that never became a record goes through the processors
 //! of the current pipeline file, so fixing that file is enough. `encoder` then applies the sink's encoding to both.
 
 use std::sync::Arc;
@@ -13,8 +13,8 @@ use tailpost_core::report::{Diagnosis, Failure, diagnosis};
 use tailpost_encoding::registry::{RegistryAnswer, SchemaRequest};
 use tailpost_facts::{PipelineHandles, SinkHandles};
 use tailpost_processors::{
-    ProcessorChain, RestoredEvent, fields_of_key_conflict, is_malformed_outbox_library_row, resolve_stored_target,
-    restore_for_replay, schema_fields_of_dead_letter,
+    ProcessorChain, RestoredEvent, fields_of_key_conflict, find_mask_rule_missing_in_record,
+    is_malformed_outbox_library_row, resolve_stored_target, restore_for_replay, schema_fields_of_dead_letter,
 };
 use tailpost_readers::schemas::{ProcessedEvent, process_to_end};
 use tailpost_schema_registry::SchemaFetcher;
@@ -33,7 +33,7 @@ pub(super) struct RebuildOptions<'a> {
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum RebuildOutcome {
     Record(Box<Record>),
-    /// The processors refuse the event again, for this reason.
+    /// The pipeline file does not let the event pass, for this reason. Later events of its key must wait.
     Invalid(Diagnosis),
     /// There is nothing to send, for this reason.
     LeftOut(Diagnosis),
@@ -51,6 +51,16 @@ pub(super) async fn rebuild_record(
     let Some(stored) = letter.unprocessed_event().filter(|_| !options.as_is) else {
         let mut outcome = reuse_stored_record(letter, &pipeline.sink, options.to);
         if let (RebuildOutcome::Record(record), false) = (&mut outcome, options.as_is) {
+            if options.is_masked != Some(true)
+                && let Some(rule) = find_mask_rule_missing_in_record(letter, &pipeline.processors)
+            {
+                return Ok(RebuildOutcome::Invalid(
+                    diagnosis!("its record is not known to have been through the mask rule `{rule}`").with_remedy(
+                        "send the event with `tailpost replay --since TIME --id EVENT_ID`, which masks it, or pass \
+                         `--masked yes` if `tailpost dlq show` shows nothing to hide",
+                    ),
+                ));
+            }
             record.encoded_from = schema_fields_of_dead_letter(letter, pipeline);
         }
         return Ok(outcome);

@@ -42,7 +42,7 @@ pub(super) struct DlqReplayArguments {
     #[arg(long, requires = "to", hide_short_help = true)]
     pub(super) as_is: bool,
     /// Whether the mask rules of the pipeline file were already applied. Only for dead letters from earlier versions of
-    /// tailpost, which do not record this.
+    /// tailpost, which do not record this, and for records that are older than a rule.
     #[arg(
         long,
         value_name = "YES|NO",

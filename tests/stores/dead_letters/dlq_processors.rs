@@ -216,3 +216,35 @@ fn dlq_replay_validates_events_against_a_schema_registered_after_they_failed() {
     replay(&relay, &["--all"], 1, "1 published, 1 failed");
     assert_eq!(bed.values(1), ["1"]);
 }
+
+#[test]
+fn a_refused_record_is_not_replayed_past_a_newer_mask() {
+    let bed = Bed::new(Db::Postgres);
+    bed.kafka
+        .create_topic(&bed.events(), 1, &[("max.message.bytes", "1000")]);
+    let unmasked = format!("{ANY_OUTBOX}{DEAD_LETTERS}");
+    let mask = "processors:\n    - {type: mask, rules: [{path: payload.email, action: replace, value: hidden}]}";
+    let mut relay = bed.relay(&unmasked);
+    let event = Event::of(format!(
+        r#"{{"email": "a@example.org", "pad": "{}"}}"#,
+        "x".repeat(2000)
+    ));
+    relay.run_once();
+    bed.app().emit(&event.clone().key("a"));
+    relay.run_once();
+    relay.rewrite(&bed.fill(&unmasked.edit("processors:", mask)));
+    bed.app().emit(&event.key("b"));
+    relay.run_once();
+
+    let to = ["--all", "--to", &bed.topic("again")];
+    let ended = replay(&relay, &to, 1, "1 published, 1 failed, 0 left out");
+    assert!(format!("{ended:?}").contains("`replace payload.email`"), "{ended:?}");
+    let mut reader = bed.reader(&["again"]);
+    assert!(reader.exactly(1)[0].value_text().unwrap().contains("hidden"));
+    replay(
+        &relay,
+        &[&to[..], &["--masked", "yes"]].concat(),
+        0,
+        "0 failed, 0 left out",
+    );
+}

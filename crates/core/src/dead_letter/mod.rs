@@ -34,7 +34,7 @@ pub struct DeadLetter {
     pub attempts: u32,
     /// Where the event came from; `None` if the dead letter holds a finished record.
     pub origin: Option<RawOrigin>,
-    /// The JSON from which a replay rebuilds an event that never became a record.
+    /// The JSON from which a replay rebuilds an event that never became a record, or learns the masks of a record.
     pub context: Option<Bytes>,
     /// The fields that chose the schemas of an encoded record, as a JSON object. A replay encodes the record again.
     pub schema_fields: Option<Bytes>,

@@ -2,9 +2,13 @@
 //!
 //! A dead letter holds the masked event, and lists the rules that it has been through. A replay leaves those rules out and applies
 //! all others, also new ones. A rule is known by its action and path, so it may move within the file.
+//!
+//! No rule can be applied to a finished record. So its dead letter lists the file's rules, and a replay refuses it for any other.
 
+use serde::{Deserialize, Serialize};
 use tailpost_config::pipeline::{MaskAction, MaskConfig, MaskRule, ProcessorConfig};
 use tailpost_config::syntax::path::PathStep;
+use tailpost_core::dead_letter::{StoredDeadLetter, dead_letter_headers::CONTEXT};
 use tailpost_core::event::ChangeEvent;
 
 use crate::ProcessError;
@@ -48,6 +52,43 @@ impl AppliedMasks {
         let masks = self.0.iter().filter(|(_, mask)| mask_applies_to(mask, event));
         masks.flat_map(|(_, mask)| &mask.rules)
     }
+
+    /// The context for the dead letter of a record; `None` if there is no mask.
+    pub(super) fn record_context(&self) -> Option<Vec<u8>> {
+        let masks = self.rule_names_with_tables();
+        serde_json::to_vec(&RecordContext { masks })
+            .ok()
+            .filter(|_| !self.0.is_empty())
+    }
+
+    /// A record does not tell its table, so a rule for other tables counts as another rule.
+    fn rule_names_with_tables(&self) -> Vec<String> {
+        let mut names = Vec::new();
+        for (_, mask) in &self.0 {
+            for name in mask.rules.iter().map(rule_name) {
+                names.extend(mask.tables.iter().map(|table| format!("{name} in {table}")));
+                names.extend(mask.tables.is_empty().then_some(name));
+            }
+        }
+        names
+    }
+}
+
+/// The header `tailpost-dlq-context` of a record's dead letter. The JSON is stored.
+#[derive(Default, Serialize, Deserialize)]
+struct RecordContext {
+    /// The mask rules of the pipeline file that made the record.
+    masks: Vec<String>,
+}
+
+/// Names a mask rule that the record in this dead letter is not known to have been through; `None` if there is none.
+pub fn find_mask_rule_missing_in_record(letter: &StoredDeadLetter, processors: &[ProcessorConfig]) -> Option<String> {
+    let context = letter
+        .annotation_text(CONTEXT)
+        .and_then(|text| serde_json::from_str(text).ok());
+    let RecordContext { masks } = context.unwrap_or_default();
+    let mut rules = AppliedMasks::new(processors).rule_names_with_tables().into_iter();
+    rules.find(|rule| !masks.contains(rule))
 }
 
 /// The rules that a dead letter's value has been through, in their order.

@@ -25,6 +25,7 @@ use std::time::SystemTime;
 use bytes::Bytes;
 use context::EventContext;
 use masks::AppliedMasks;
+pub use masks::find_mask_rule_missing_in_record;
 pub use revival::{
     RestoredEvent, fields_of_key_conflict, is_malformed_outbox_library_row, restore_for_replay,
     was_refused_after_masking,
@@ -229,6 +230,7 @@ impl DeadLetterBuilder {
             ..record.into_unencoded()
         };
         DeadLetter {
+            context: self.masks.record_context().map(Bytes::from),
             schema_fields,
             ..self.build_with_common_fields(record, why, at, now)
         }

@@ -91,6 +91,30 @@ fn replaying_a_dead_letter_applies_each_mask_rule_once_whichever_processor_had_f
 }
 
 #[test]
+fn a_refused_record_lacks_only_the_mask_rules_that_its_file_did_not_have() {
+    let (hash, both) = (mask(&[HASH]), mask(&["{path: payload.card, action: remove}", HASH]));
+    let elsewhere = hash.replace("mask,", "mask, tables: [orders_outbox],");
+    for (before, after, missing) in [
+        (&[LENIENT][..], &[LENIENT][..], None),
+        (&[&elsewhere, LENIENT], &[&elsewhere, LENIENT], None),
+        (&[&both, LENIENT], &[&hash, LENIENT], None),
+        (&[LENIENT], &[&hash, LENIENT], Some("hash payload.email")),
+        (&[&hash, LENIENT], &[&both, LENIENT], Some("remove payload.card")),
+        (&[&elsewhere, LENIENT], &[&hash, LENIENT], Some("hash payload.email")),
+    ] {
+        let event = message(CONTENT);
+        let (at, error) = (
+            event.position.clone(),
+            tailpost_core::delivery::DeliveryError::given_up(),
+        );
+        let letters = DeadLetterBuilder::new(&pipeline(before)).unwrap();
+        let letter = letters.build_for_record(first_delivery(before, event), &error, &at, 1, SystemTime::now());
+        let found = masks::find_mask_rule_missing_in_record(&(&letter).into(), &pipeline(after).processors);
+        assert_eq!(found.as_deref(), missing, "{before:?} {after:?}");
+    }
+}
+
+#[test]
 fn an_event_with_a_mask_path_mismatch_fails_again_on_replay() {
     let processors = [&mask(&[&HASH.replace("email", "card.n")]), LENIENT];
     let (letter, pipeline) = (dead_letter(&processors, message(CONTENT)), pipeline(&processors));
