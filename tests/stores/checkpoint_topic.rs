@@ -1,6 +1,21 @@
-//! The checkpoint's topic must keep the last position for ever.
+//! The checkpoint's topic must keep the last position for ever, and takes no events.
 
-use crate::support::{ANY_OUTBOX, TestBed};
+use crate::support::{ANY_OUTBOX, Bed, DEAD_LETTERS, Db, EditText, Event, TestBed};
+
+#[test]
+fn an_event_that_names_the_checkpoint_topic_is_unroutable() {
+    let bed = Bed::new(Db::Postgres);
+    let checkpoint = "  checkpoint: {type: kafka, config: {topic: '<name>.positions'}}\n";
+    let pipeline = ANY_OUTBOX.edit("<topic>", "<name>.${event_type}");
+    let mut relay = bed.relay(&format!("{pipeline}{checkpoint}{DEAD_LETTERS}"));
+    relay.start_ready();
+    for topic in ["positions", "events"] {
+        bed.app().emit(&Event::of("1").key("billing/db").event_type(topic));
+    }
+    relay.wait_settled(2);
+    assert_eq!((relay.published(), relay.dead_lettered("poison_message")), (1, 1));
+    relay.wait_log("gives the checkpoint topic");
+}
 
 #[test]
 #[ignore = "make test-all"]

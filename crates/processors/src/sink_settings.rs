@@ -49,6 +49,8 @@ pub(super) struct TopicNaming<'a> {
     pub(super) is_of_kafka: bool,
     /// The template of RabbitMQ's exchange, which comes before each topic.
     pub(super) exchange: Option<&'a Template>,
+    /// No event may go there, because its record could replace a pipeline's checkpoint.
+    pub(super) checkpoint_topic: Option<&'a str>,
 }
 
 impl<'a> TopicNaming<'a> {
@@ -56,12 +58,14 @@ impl<'a> TopicNaming<'a> {
         key: "topic",
         is_of_kafka: true,
         exchange: None,
+        checkpoint_topic: None,
     };
 
     fn for_queue(target: &'a QueueTarget) -> Self {
         Self {
             key: target.topic_setting_name(),
             is_of_kafka: false,
+            checkpoint_topic: None,
             exchange: match target {
                 QueueTarget::Rabbitmq(rabbitmq) => Some(&rabbitmq.exchange),
                 QueueTarget::Nats(_) | QueueTarget::Aws(_) | QueueTarget::Pubsub(_) | QueueTarget::Redis(_) => None,
@@ -109,6 +113,9 @@ impl<'a> SinkRecordSettings<'a> {
         sink_settings.has_tables = pipeline.source.selects_non_outbox_tables();
         if let Some(QueueTarget::Nats(_) | QueueTarget::Aws(_)) = pipeline.sink.queue_target() {
             sink_settings.id_scopes = Some(EventIdNamespaces::new(pipeline, bare_ids));
+        }
+        if let pipeline::CheckpointConfig::Kafka(topic) = &pipeline.checkpoint {
+            sink_settings.naming.checkpoint_topic = Some(&topic.name);
         }
         if pipeline.audit.is_some() || pipeline.dispatches.is_some() {
             sink_settings

@@ -242,10 +242,7 @@ pub enum EventProblem {
         "the value of `{field}` would change the path of the sink's `url`: expected a text other than `.` and `..`"
     )]
     IllegalUrl { field: String },
-    #[error(
-        "{origin} gives a topic that kafka does not allow: {fault}; expected 1 to 249 characters from a-z A-Z 0-9 . _ \
-         -"
-    )]
+    #[error("{origin} gives {}", fault.describe_topic())]
     #[remedy("correct the name; `route` of an outbox processor can build a topic from parts of a field")]
     IllegalTopic { origin: String, fault: TopicFault },
 
@@ -484,7 +481,7 @@ fn suggest_more_lenient_on_update(on_update: OnUpdate) -> (&'static str, &'stati
     }
 }
 
-/// Why Kafka would refuse a topic's name.
+/// Why an event cannot have a Kafka topic of this name.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum TopicFault {
     #[error("the topic's name is empty")]
@@ -493,10 +490,23 @@ pub enum TopicFault {
     TooLong { bytes: usize },
     #[error("the topic's name is `.` or `..`")]
     Dots,
+    #[error("the checkpoint topic, which takes no events")]
+    HoldsCheckpoints,
     #[error("the topic's name {}has the character {found:?}", name.as_ref().map(|name| format!("`{name}` ")).unwrap_or_default())]
     Character {
         found: char,
         /// `None` unless the name looks like the name of a class. Other text may be personal data from a wrong field.
         name: Option<String>,
     },
+}
+
+impl TopicFault {
+    fn describe_topic(&self) -> String {
+        match self {
+            Self::HoldsCheckpoints => self.to_string(),
+            _ => format!(
+                "a topic that kafka does not allow: {self}; expected 1 to 249 characters from a-z A-Z 0-9 . _ -"
+            ),
+        }
+    }
 }

@@ -250,6 +250,7 @@ pub(crate) struct TopicNameBuilder {
     last: Option<Arc<str>>,
     /// Whether every name is allowed here, because the sink checks it.
     allows_all: bool,
+    checkpoint_topic: Option<String>,
 }
 
 /// Omits the draft, because a refused topic name may contain data from a row.
@@ -265,6 +266,7 @@ impl TopicNameBuilder {
     pub(crate) fn for_sink(naming: TopicNaming<'_>) -> Self {
         Self {
             allows_all: !naming.is_of_kafka,
+            checkpoint_topic: naming.checkpoint_topic.map(str::to_owned),
             ..Self::default()
         }
     }
@@ -279,6 +281,9 @@ impl TopicNameBuilder {
     pub(crate) fn validated_name_from_buffer(&mut self) -> Result<Arc<str>, TopicFault> {
         if self.last.as_ref().is_none_or(|last| **last != *self.draft) && !self.allows_all {
             validate_topic_name(&self.draft)?;
+            if self.checkpoint_topic.as_ref() == Some(&self.draft) {
+                return Err(TopicFault::HoldsCheckpoints);
+            }
         }
         Ok(self.unvalidated_name_from_buffer())
     }
