@@ -1,8 +1,12 @@
 //! Sets up logging to standard error.
 
+use std::fmt;
 use std::io::{self, IsTerminal};
 
+use tailpost_core::report::error_text::escape_control_chars;
 use tracing_subscriber::EnvFilter;
+use tracing_subscriber::field::RecordFields;
+use tracing_subscriber::fmt::format::{DefaultFields, FormatFields, Writer};
 
 /// Switches off the logs of client libraries, unless a filter names them. They repeat tailpost's own messages, and at
 /// the lower levels they can show payloads and credentials.
@@ -14,6 +18,17 @@ pub enum LogFormat {
     Text,
     /// One JSON object per line.
     Json,
+}
+
+/// The library escapes only some control characters, and only in the message.
+struct EscapedFields;
+
+impl<'w> FormatFields<'w> for EscapedFields {
+    fn format_fields<R: RecordFields>(&self, mut writer: Writer<'w>, fields: R) -> fmt::Result {
+        let mut text = String::new();
+        DefaultFields::new().format_fields(Writer::new(&mut text), fields)?;
+        writer.write_str(&escape_control_chars(&text))
+    }
 }
 
 /// Starts logging; `TAILPOST_LOG` takes a filter such as `debug` or `tailpost_source=trace`, `info` by default.
@@ -30,6 +45,7 @@ pub fn start<W: io::Write + 'static>(format: LogFormat, stderr: fn() -> W) {
         LogFormat::Text => lines
             .with_ansi(io::stderr().is_terminal())
             .with_target(false)
+            .fmt_fields(EscapedFields)
             .try_init(),
         LogFormat::Json => lines
             .json()

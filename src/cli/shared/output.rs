@@ -9,6 +9,7 @@ use std::sync::LazyLock;
 use std::{env, fmt};
 
 use indicatif::MultiProgress;
+pub(in crate::cli) use tailpost_core::report::error_text::escape_control_chars;
 use tailpost_core::report::finding::FindingLevel;
 use tailpost_observe::logs::{self, LogFormat};
 
@@ -50,9 +51,10 @@ pub(in crate::cli) fn print_json(document: &serde_json::Value) {
 }
 
 /// Writes text to standard error, and ignores failures: a closed or full standard error must not change the command's
-/// exit code.
+/// exit code. Control characters other than line breaks are escaped.
 pub(in crate::cli) fn print_to_stderr(text: fmt::Arguments<'_>) {
-    let _ = StderrBesideBars.write_all(text.to_string().as_bytes());
+    let lines = Vec::from_iter(text.to_string().split('\n').map(escape_control_chars));
+    let _ = StderrBesideBars.write_all(lines.join("\n").as_bytes());
 }
 
 /// Whether stdout is a terminal that supports colours, and `NO_COLOR` is not set (<https://no-color.org>).
@@ -70,18 +72,6 @@ pub(in crate::cli) fn colour_by_level(text: &str, level: Option<FindingLevel>) -
         Some(FindingLevel::Bad) => "1;31",
     };
     format!("\x1b[{style}m{text}\x1b[0m")
-}
-
-/// Keeps an application's text from controlling the terminal.
-pub(in crate::cli) fn escape_control_chars(text: &str) -> String {
-    let escape = |char: char| {
-        if char.is_control() {
-            char.escape_default().to_string()
-        } else {
-            char.to_string()
-        }
-    };
-    text.chars().map(escape).collect()
 }
 
 /// `None` if the stream is no terminal, or tells no size.

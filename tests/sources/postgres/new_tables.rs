@@ -257,3 +257,17 @@ fn adding_a_table_ignores_the_position_that_emit_message_returns() {
         "{journal}"
     );
 }
+
+#[test]
+fn a_table_name_cannot_control_the_terminal_or_begin_a_line() {
+    let bed = TestBed::new();
+    let mut relay = started(&bed);
+    relay.stop();
+    bed.run("CREATE TABLE \"o_\u{1b}[2J\nFORGED\" (id SERIAL PRIMARY KEY, payload TEXT)");
+    relay.run_once();
+    let verified = relay.command(&["verify"], &["--since", "1h"]);
+    for text in [relay.log(), verified.stderr] {
+        assert!(text.contains(r"[2J\nFORGED"), "{text}");
+        assert!(!text.contains('\u{1b}') && !text.contains("\nFORGED"), "{text}");
+    }
+}

@@ -5,6 +5,7 @@ use std::fmt;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::Failure;
+use super::error_text::escape_control_chars;
 
 /// The placeholder for the database account in the SQL of a remedy. An error does not know the account.
 pub const ACCOUNT: &str = "<user of the DSN>";
@@ -109,8 +110,8 @@ impl Diagnosis {
     /// Renders the cause and the remedies for a terminal, a stored document or a JSON field that has both.
     pub fn line(&self) -> String {
         match self.remedy() {
-            Some(remedy) => format!("{}. Remedy: {remedy}", self.0.cause),
-            None => self.0.cause.clone(),
+            Some(remedy) => escape_control_chars(&format!("{}. Remedy: {remedy}", self.0.cause)),
+            None => escape_control_chars(&self.0.cause),
         }
     }
 }
@@ -161,6 +162,12 @@ mod tests {
         let whole = Diagnosis::join([full("a"), full("b").with_remedy("or wait")], ", and ");
         assert_eq!(whole.line(), "a is full, and b is full. Remedy: make room; or wait");
         assert!(whole.has_same_root_cause(&full("a")) && !whole.has_same_root_cause(&full("c")));
+    }
+
+    #[test]
+    fn a_line_has_no_control_characters() {
+        let diagnosis = Diagnosis::from("table `a\x1b[2J`").with_remedy("drop `a\nb`");
+        assert_eq!(diagnosis.line(), r"table `a\u{1b}[2J`. Remedy: drop `a\nb`");
     }
 
     #[test]

@@ -19,6 +19,19 @@ pub fn error_chain(error: &dyn Error) -> String {
     text.lines().map(str::trim).collect::<Vec<_>>().join(" ")
 }
 
+/// Keeps an application's text from controlling the terminal, or from beginning a line.
+pub fn escape_control_chars(text: &str) -> String {
+    let mut escaped = String::with_capacity(text.len());
+    for char in text.chars() {
+        if char.is_control() {
+            escaped.extend(char.escape_default());
+        } else {
+            escaped.push(char);
+        }
+    }
+    escaped
+}
+
 /// Maximum number of bytes of another program's answer to show in an error.
 const MAX_SHOWN: usize = 300;
 
