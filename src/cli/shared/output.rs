@@ -51,10 +51,14 @@ pub(in crate::cli) fn print_json(document: &serde_json::Value) {
 }
 
 /// Writes text to standard error, and ignores failures: a closed or full standard error must not change the command's
-/// exit code. Control characters other than line breaks are escaped.
+/// exit code. Control characters other than line breaks and tabs are escaped.
 pub(in crate::cli) fn print_to_stderr(text: fmt::Arguments<'_>) {
-    let lines = Vec::from_iter(text.to_string().split('\n').map(escape_control_chars));
-    let _ = StderrBesideBars.write_all(lines.join("\n").as_bytes());
+    let escape = |part: &str| {
+        let inner = part.trim_end_matches(['\n', '\t']);
+        escape_control_chars(inner) + &part[inner.len()..]
+    };
+    let text = String::from_iter(text.to_string().split_inclusive(['\n', '\t']).map(escape));
+    let _ = StderrBesideBars.write_all(text.as_bytes());
 }
 
 /// Whether stdout is a terminal that supports colours, and `NO_COLOR` is not set (<https://no-color.org>).
