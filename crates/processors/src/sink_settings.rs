@@ -105,6 +105,11 @@ impl<'a> SinkRecordSettings<'a> {
         }
     }
 
+    /// Kafka orders by key. A sink that retries single events has a setting for its order.
+    pub(super) fn is_ordered_by_key(&self) -> bool {
+        !self.retries || self.metadata_ordering == Some(&pipeline::OrderingConfig::Key)
+    }
+
     /// Collects the sink's settings, and also asks for event metadata if the pipeline records what happens to each
     /// event.
     pub(super) fn for_pipeline(pipeline: &'a Pipeline, bare_ids: Arc<OnceLock<UnprefixedIdOutbox>>) -> Self {

@@ -9,7 +9,6 @@ use tailpost_core::event::{ChangeEvent, Operation};
 use tailpost_core::position::{
     Checkpoint, ClusterTime, EventPosition, History, MongodbEventPosition, MongodbPosition, OplogLandmark, Position,
 };
-use tailpost_core::report::log_failure;
 use tailpost_core::skip::SkipCounts;
 use tailpost_source::TableCoverageReport;
 use tailpost_source::channel::read_rows::ReadRows;
@@ -100,7 +99,6 @@ impl StreamAssembler {
                 break;
             }
         }
-        self.decoder.take_warning().inspect(|text| log_failure!(warn, text));
         self.unreached_start.take_if(|_| !events.is_empty());
         if end.is_none() {
             let (token, time) = reply.end()?;

@@ -3,6 +3,7 @@
 use async_trait::async_trait;
 use bson::{RawDocumentBuf, doc};
 use tailpost_config::dsn::LegacyUuids;
+use tailpost_core::event::Change;
 use tailpost_config::{DocumentFormat, MongodbDsn, NamePattern, SourceConfig};
 use tailpost_core::report::diagnosis;
 use tailpost_core::row::{DeclaredType, SqlScalar};
@@ -42,6 +43,9 @@ fn add_samples(table: &mut FoundTable, documents: &[RawDocumentBuf], legacy_uuid
     let mut decoder = DocumentDecoder::with_style(ValueStyle::new(DocumentFormat::Plain, legacy_uuids), u64::MAX);
     for (earlier, document) in documents.iter().enumerate() {
         let change = decoder.decode(&table.schema, &table.name, document);
+        if let Change::Unreadable(unreadable) = &change {
+            table.warning = unreadable.reasons.first().map(|first| first.reason.clone());
+        }
         let fields = change
             .inserted_row()
             .into_iter()
@@ -76,7 +80,6 @@ fn add_samples(table: &mut FoundTable, documents: &[RawDocumentBuf], legacy_uuid
             column.is_nullable = column.samples.contains(&None);
         }
     }
-    table.warning = decoder.take_warning();
 }
 
 fn stored_type(declared: DeclaredType, sample: &[u8]) -> StoredType {

@@ -29,8 +29,6 @@ impl From<bson::error::Error> for UnreadableBson {
 pub(crate) struct ValueStyle {
     pub(crate) format: DocumentFormat,
     legacy_uuids: Option<LegacyUuids>,
-    /// Whether a legacy UUID was met, and the order of its bytes was not known.
-    pub(crate) has_met_unknown_uuid: bool,
 }
 
 impl ValueStyle {
@@ -38,18 +36,22 @@ impl ValueStyle {
         Self {
             format,
             legacy_uuids,
-            has_met_unknown_uuid: false,
         }
     }
 
+    /// Whether the value is a legacy UUID that should become text, but the order of its bytes is not known.
+    pub(crate) fn is_uuid_of_unknown_order(self, value: RawBsonRef<'_>) -> bool {
+        let is_legacy = |binary: RawBinaryRef<'_>| binary.subtype == BinarySubtype::UuidOld && binary.bytes.len() == 16;
+        value.as_binary().is_some_and(is_legacy) && self.format == DocumentFormat::Plain && self.legacy_uuids.is_none()
+    }
+
     /// `None` if the value is to be written as bytes.
-    pub(crate) fn uuid_text(&mut self, binary: RawBinaryRef<'_>) -> Option<String> {
+    pub(crate) fn uuid_text(self, binary: RawBinaryRef<'_>) -> Option<String> {
         match binary.subtype {
             _ if self.format != DocumentFormat::Plain => None,
             BinarySubtype::Uuid => Some(format_uuid(binary.bytes)),
             BinarySubtype::UuidOld => {
                 let mut bytes = <[u8; 16]>::try_from(binary.bytes).ok()?;
-                self.has_met_unknown_uuid |= self.legacy_uuids.is_none();
                 let reversed: &[_] = match self.legacy_uuids? {
                     LegacyUuids::Java => &[0..8, 8..16],
                     LegacyUuids::Csharp => &[0..4, 4..6, 6..8],
@@ -63,7 +65,7 @@ impl ValueStyle {
     }
 
     /// JavaScript has no other type of number, so its whole numbers must get the text of an integer.
-    pub(crate) fn double_text(&self, number: f64) -> String {
+    pub(crate) fn double_text(self, number: f64) -> String {
         if self.format == DocumentFormat::Plain && number.fract() == 0.0 && number.abs() < 1e21 {
             // The sum turns -0 into 0.
             return (number + 0.0).to_string();
@@ -75,7 +77,7 @@ impl ValueStyle {
 pub(crate) fn write_json(
     out: &mut Vec<u8>,
     value: RawBsonRef<'_>,
-    style: &mut ValueStyle,
+    style: ValueStyle,
 ) -> Result<(), UnreadableBson> {
     JsonWriter {
         out,
@@ -115,7 +117,7 @@ fn format_double(number: f64) -> String {
 struct JsonWriter<'o> {
     out: &'o mut Vec<u8>,
     format: DocumentFormat,
-    style: &'o mut ValueStyle,
+    style: ValueStyle,
     depth: usize,
 }
 
@@ -268,7 +270,7 @@ mod tests {
         write_json(
             &mut out,
             RawBsonRef::Document(document),
-            &mut ValueStyle::new(format, None),
+            ValueStyle::new(format, None),
         )
         .ok()?;
         Some(String::from_utf8(out).unwrap())
@@ -333,8 +335,8 @@ mod tests {
                 bytes: &stored.to_be_bytes(),
             };
             let read = |format, order| {
-                let mut style = ValueStyle::new(format, order);
-                (style.uuid_text(binary), style.has_met_unknown_uuid)
+                let style = ValueStyle::new(format, order);
+                (style.uuid_text(binary), style.is_uuid_of_unknown_order(RawBsonRef::Binary(binary)))
             };
             let uuid = "00112233-4455-6677-8899-aabbccddeeff".to_owned();
             assert_eq!(read(DocumentFormat::Plain, Some(order)), (Some(uuid), false));

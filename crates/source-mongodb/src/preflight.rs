@@ -15,7 +15,7 @@ use super::error::KEEP_OPLOG;
 use super::oplog::{HiddenOplog, OplogExtent};
 use super::server::MongodbServer;
 use super::start::{OplogStart, ServerFacts};
-use super::{DocumentDecoder, MongodbError, reject_foreign_checkpoint};
+use super::{MongodbError, reject_foreign_checkpoint};
 use crate::MongodbSource;
 
 const OPLOG: &str = "oplog";
@@ -85,7 +85,6 @@ async fn run_checks(
         findings.push(Finding::good("tables", format!("`{first}`{more}")));
     }
     findings.extend(coverage.into_findings(beginning.is_some_and(|beginning| beginning.from.is_none())));
-    findings.extend(check_values(server, config, facts).await?);
     let Some(beginning) = beginning else { return Ok(()) };
     match Box::pin(OplogStart { server, config, facts }.plan(identity, beginning, RecoveryOverride::Nothing)).await {
         Ok(plan) => {
@@ -113,30 +112,6 @@ async fn run_checks(
         findings.extend(identity.checkpoint_loss_risk_warning(beginning.from.is_some()));
     }
     Ok(())
-}
-
-/// Warns of the values that become another key or id than the application has given them.
-async fn check_values(
-    server: &MongodbServer,
-    config: &MongodbSourceConfig,
-    facts: &ServerFacts,
-) -> Result<Vec<Finding>, MongodbError> {
-    const MAX_SAMPLED: usize = 20;
-
-    let mut decoder = DocumentDecoder::new(config);
-    let outboxes = facts.collections.iter().filter(|collection| collection.uuid.is_some());
-    for collection in outboxes.take(MAX_SAMPLED) {
-        let documents = match server.read_last_documents(collection, 10).await {
-            Err(MongodbError::Denied { .. }) => continue,
-            documents => documents?,
-        };
-        for document in documents {
-            decoder.decode(&collection.database, &collection.name, &document);
-        }
-    }
-    Ok(Vec::from_iter(
-        decoder.take_warning().map(|text| Finding::warning("values", text)),
-    ))
 }
 
 fn check_oplog_window(oplog: OplogExtent) -> Finding {

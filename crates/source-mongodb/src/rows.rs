@@ -23,7 +23,6 @@ const MAX_SHAPE_BYTES: usize = 4096;
 #[derive(Debug)]
 pub(crate) struct DocumentDecoder {
     style: ValueStyle,
-    has_warned: bool,
     max_bytes: u64,
     /// By the collection's name, followed by each field's name and type.
     tables: HashMap<Vec<u8>, Arc<Table>>,
@@ -51,27 +50,11 @@ impl DocumentDecoder {
     pub(crate) fn with_style(style: ValueStyle, max_bytes: u64) -> Self {
         Self {
             style,
-            has_warned: false,
             max_bytes,
             tables: HashMap::new(),
             shape: Vec::new(),
             text: Vec::new(),
         }
-    }
-
-    /// A warning about the documents so far. It comes only once.
-    pub(crate) fn take_warning(&mut self) -> Option<Diagnosis> {
-        let is_new = self.style.has_met_unknown_uuid && !std::mem::replace(&mut self.has_warned, true);
-        is_new.then_some(
-            diagnosis!(
-                "the outbox has legacy UUIDs (binary subtype 3), and the DSN does not name the order of their bytes. \
-                 So keys, ids and payloads may have other UUIDs than the application has"
-            )
-            .with_remedy(
-                "add `uuidRepresentation=javaLegacy` to the DSN, or `csharpLegacy` or `pythonLegacy`, as the \
-                 application's driver stores them",
-            ),
-        )
     }
 
     /// The insert of this document.
@@ -80,7 +63,7 @@ impl DocumentDecoder {
         self.shape.clear();
         self.shape
             .extend([database, "\0", collection].into_iter().flat_map(str::bytes));
-        let (mut fields, mut unreadable) = (Vec::new(), Vec::new());
+        let (mut fields, mut unreadable, mut legacy_uuids) = (Vec::new(), Vec::new(), Vec::new());
         let mut is_damaged = false;
         for element in document.iter_elements() {
             let Ok(element) = element else {
@@ -91,7 +74,12 @@ impl DocumentDecoder {
             let written = element
                 .value()
                 .map_err(UnreadableBson::from)
-                .and_then(|value| self.write_cell(value));
+                .and_then(|value| {
+                    if self.style.is_uuid_of_unknown_order(value) {
+                        legacy_uuids.push(name.to_owned());
+                    }
+                    self.write_cell(value)
+                });
             let (kind, scalar) = written.unwrap_or_else(|UnreadableBson| {
                 self.text.truncate(start);
                 unreadable.push(name.to_owned());
@@ -124,12 +112,19 @@ impl DocumentDecoder {
                 outline: Some(OversizedChange::partial_insert_from_first_cells(&table, values)),
             });
         }
-        let change = Change::Row(RowChange {
+        let mut change = Change::Row(RowChange {
             operation: Operation::Insert,
             table,
             before: None,
             after: Some(Row { values }),
         });
+        for name in legacy_uuids {
+            change = change.with_unreadable_reason(UnreadableReason {
+                reason: describe_legacy_uuid(&name),
+                columns: Some(vec![name]),
+                is_layout_mismatch: false,
+            });
+        }
         if !is_damaged && unreadable.is_empty() {
             return change;
         }
@@ -195,7 +190,7 @@ impl DocumentDecoder {
                 out.extend_from_slice(digits.format(millis).as_bytes());
                 Ok((ColumnKind::Integer, Some(SqlScalar::Int64)))
             }
-            nested => write_json(out, nested, &mut self.style).map(|()| (ColumnKind::Json, Some(SqlScalar::Json))),
+            nested => write_json(out, nested, self.style).map(|()| (ColumnKind::Json, Some(SqlScalar::Json))),
         }
     }
 
@@ -212,6 +207,13 @@ impl DocumentDecoder {
         }
         table
     }
+}
+
+fn describe_legacy_uuid(field: &str) -> Diagnosis {
+    diagnosis!("`{field}` is a legacy UUID (binary subtype 3), and the DSN does not name the order of its bytes").with_remedy(
+        "add `uuidRepresentation=javaLegacy` to the DSN, or `csharpLegacy` or `pythonLegacy`, as the application's \
+         driver stores them",
+    )
 }
 
 fn split_into_cells(text: &Bytes, fields: &[DecodedField<'_>]) -> Vec<CellValue> {

@@ -53,20 +53,25 @@ fn an_event_has_the_applications_key_and_one_id_from_the_stream_and_from_its_doc
 }
 
 #[test]
-#[ignore = "make test-all"]
-fn init_check_and_the_log_warn_of_a_legacy_uuid_whose_order_is_not_known() {
-    const WARNING: &str = "uuidRepresentation=javaLegacy";
+fn a_legacy_uuid_of_unknown_order_halts_only_as_a_field_that_the_record_reads() {
+    const REMEDY: &str = "uuidRepresentation=javaLegacy";
     let bed = MongodbBed::new();
+    let uuid = java_legacy_uuid;
+    let mut relay = bed.relay(PIPELINE);
+    relay.start_ready();
     bed.app().insert(
         "outbox",
-        [doc! {"aggregate_id": java_legacy_uuid(), "payload": {"n": 1}}],
+        [
+            doc! {"aggregate_id": "k", "payload": {"order": uuid()}, "session": uuid()},
+            doc! {"aggregate_id": uuid(), "payload": {"n": 1}},
+        ],
     );
+    relay.wait_halted(&["`aggregate_id` is a legacy UUID", REMEDY]);
+    assert_eq!(bed.committed_reader(&["events"]).all().len(), 1);
+    let checked = relay.command(&["check"], &[]);
+    assert!(checked.stdout.contains(REMEDY), "{checked:?}");
     let made = tailpost(["init", &bed.url, "--to", "stdout"]);
-    assert!(made.stderr.contains(WARNING), "{made:?}");
-    let mut relay = bed.relay(PIPELINE);
-    relay.checked(0, &[WARNING]);
-    relay.run_once();
-    assert_eq!(relay.count_log(WARNING), 1);
+    assert!(made.stderr.contains(REMEDY), "{made:?}");
 }
 
 #[test]

@@ -7,6 +7,7 @@ use tailpost_core::report::{Diagnosis, diagnosis};
 use tailpost_core::row::{DeclaredType, NameCase, SqlScalar, Table};
 
 use super::referenced::{FieldPurpose, ReferencedField};
+use super::rule_columns::ColumnsOrigin;
 use super::{OutboxFields, ProcessorFields};
 use crate::error::suggest::closest_match;
 use crate::pipeline::{OutboxColumns, TableLayout, column_names_match_loosely};
@@ -103,7 +104,7 @@ impl OutboxFields {
             ),
             ..OutboxTable::with_columns(table.name_case, &table.schema, &table.name, &columns)
         };
-        self.note_columns(described, selection);
+        self.note_columns(described, selection, ColumnsOrigin::Event);
         let problems = match selection {
             SelectedAs::Outbox => self.column_problems(described),
             SelectedAs::Table => self.captured_table_problems(described),
@@ -145,8 +146,8 @@ impl OutboxFields {
             }
             None => table,
         };
-        let is_renamed = |field: &ReferencedField| self.is_renamed(field, fields);
-        problems.extend(processor.missing_column_problems(fields, &further, &is_renamed));
+        let is_lost = |field: &ReferencedField| self.has_lost_column(processor, field, fields);
+        problems.extend(processor.missing_column_problems(fields, &further, &is_lost));
         let of_file = self
             .rule_faults(fields, Some(processor))
             .into_iter()
@@ -310,13 +311,13 @@ impl ProcessorFields {
         &self,
         table: OutboxTable<'_>,
         further: &[&ReferencedField],
-        is_renamed: &dyn Fn(&ReferencedField) -> bool,
+        is_lost: &dyn Fn(&ReferencedField) -> bool,
     ) -> Vec<ColumnProblem> {
         let worst_of_own = self.layout.map_or(Severity::NotReady, |_| Severity::FailsCheck);
         let own = self.fields.iter().map(|field| (field, worst_of_own));
         let mut found: Vec<(&str, ColumnProblem)> = Vec::new();
         for (field, worst) in own.chain(further.iter().map(|field| (*field, Severity::FailsCheck))) {
-            let Some(mut problem) = self.problem_if_column_missing(field, table, is_renamed) else {
+            let Some(mut problem) = self.problem_if_column_missing(field, table, is_lost) else {
                 continue;
             };
             problem.severity = problem.severity.min(worst);
@@ -333,7 +334,7 @@ impl ProcessorFields {
         &self,
         field: &ReferencedField,
         table: OutboxTable<'_>,
-        is_renamed: &dyn Fn(&ReferencedField) -> bool,
+        is_lost: &dyn Fn(&ReferencedField) -> bool,
     ) -> Option<ColumnProblem> {
         if table.is_field_in_replication_log(field) || ROW_ORIGIN_FIELDS.contains(&field.name.as_str()) {
             return None;
@@ -357,7 +358,8 @@ impl ProcessorFields {
                 .clone()
                 .filter(|column| !field.reads_column(column) && !is_taken(column)),
         );
-        let is_meant = !field.is_default || is_unlogged || similar.is_some();
+        let is_lost = !is_unlogged && is_lost(field);
+        let is_meant = !field.is_default || is_unlogged || is_lost || similar.is_some();
         let (severity, effect) = match field.purpose {
             FieldPurpose::Key => (
                 if is_meant {
@@ -376,8 +378,8 @@ impl ProcessorFields {
                 format!(", which `{}` requires of each event", field.setting),
             ),
             FieldPurpose::Named => (Severity::FailsCheck, format!(", which `{}` names", field.setting)),
-            FieldPurpose::Header if !is_unlogged && is_renamed(field) => {
-                (Severity::FailsCheck, format!(", which `{}` names", field.setting))
+            FieldPurpose::Header | FieldPurpose::Optional if is_lost => {
+                (Severity::FailsCheck, format!(", which it had for `{}`", field.setting))
             }
             FieldPurpose::Header => (Severity::Warning, String::new()),
             FieldPurpose::Optional if is_meant => (Severity::Warning, String::new()),
@@ -411,7 +413,7 @@ impl ProcessorFields {
         };
         let text = diagnosis!("{found}{effect}")
             .with_remedy(format!("{publish}name {column} in `{setting}` of {section}{condition}"));
-        let others = other_remedies(field, setting)
+        let others = other_remedies(field, setting, is_lost)
             .into_iter()
             .filter(|_| severity > Severity::Warning);
         Some(table.build_column_problem(severity, text.with_remedies(others)))
@@ -419,9 +421,9 @@ impl ProcessorFields {
 }
 
 /// The way through a rename, and the setting that permits a missing column. `setting` is where its name is corrected.
-fn other_remedies(field: &ReferencedField, setting: &str) -> Vec<String> {
+fn other_remedies(field: &ReferencedField, setting: &str, is_lost: bool) -> Vec<String> {
     let list = match field.purpose {
-        _ if setting.starts_with("columns.") => (!field.is_default).then(|| format!("[NEW, {}]", field.name)),
+        _ if setting.starts_with("columns.") => (is_lost || !field.is_default).then(|| format!("[NEW, {}]", field.name)),
         FieldPurpose::Header => Some(format!("{{from: [OTHER, {}]}}", field.name)),
         _ => None,
     };
@@ -430,8 +432,8 @@ fn other_remedies(field: &ReferencedField, setting: &str) -> Vec<String> {
         (FieldPurpose::Key, "key" | "columns.aggregate_id") => {
             Some("to send records without a key, set `key: null`, and name no such column")
         }
-        (FieldPurpose::Named, "columns.event_id") => Some("to take the ids from the log's positions, set it to `null`"),
-        (FieldPurpose::Named, "columns.partition" | "idempotency_key") | (FieldPurpose::Header, _) => {
+        (FieldPurpose::Named | FieldPurpose::Optional, "columns.event_id") => Some("to take the ids from the log's positions, set it to `null`"),
+        (FieldPurpose::Named, "columns.partition" | "idempotency_key") | (FieldPurpose::Header | FieldPurpose::Optional, _) => {
             Some("to do without the column, set `on_missing: skip`")
         }
         (FieldPurpose::Named, _) => Some("to do without the column, remove that setting"),

@@ -49,6 +49,8 @@ struct ProcessorFields {
     id: EventIdField,
     permits_unique_indexes: bool,
     follows_debezium: bool,
+    /// Whether a default column that a table has had counts as named.
+    watches_default_columns: bool,
     time_column: Option<FieldNames>,
     time_form: TimeFormat,
 }
@@ -118,6 +120,7 @@ impl OutboxFields {
             id: outbox.columns.event_id.clone(),
             permits_unique_indexes: outbox.permits_unique_indexes,
             follows_debezium: outbox.column_formats.is_some(),
+            watches_default_columns: outbox.layout.is_none() && !outbox.permits_missing_fields,
             time_column: match outbox.layout {
                 Some(layout) => layout.time_column().map(FieldNames::from),
                 None => outbox.columns.timestamp.as_ref().map(|column| column.name.clone()),

@@ -1,4 +1,4 @@
-//! Decides whether a table must have the column of a mask's rule, a filter's test or an additional header.
+//! Decides whether a table must have the column of a mask's rule, a filter's test, an additional header or a default.
 //!
 //! A rule may be meant for another table. So the decision needs the columns of all selected tables, which the source notes here.
 
@@ -9,6 +9,7 @@ use tailpost_core::event::SelectedAs;
 use tailpost_core::position::CompanionColumns;
 use tailpost_core::report::{Diagnosis, diagnosis};
 
+use super::earlier_runs::hash_table_name;
 use super::referenced::{FieldPurpose, ReferencedField};
 use super::{OutboxFields, OutboxTable, ProcessorFields};
 use crate::is_nearly_equal;
@@ -39,7 +40,7 @@ struct RuleProcessor {
 pub(super) struct SeenTables {
     /// By schema and name.
     pub(super) tables: BTreeMap<(String, String), SeenTable>,
-    /// The column names from the checkpoint. They tell a renamed column from a dropped one.
+    /// The column names from the checkpoint, by the hash of each table's name. They tell a renamed column from a dropped one.
     pub(super) of_earlier_runs: CompanionColumns,
     /// The cached result of `companion_columns`; `None` after a change of `tables` or `of_earlier_runs`.
     pub(super) for_checkpoint: Option<Arc<CompanionColumns>>,
@@ -54,6 +55,17 @@ pub(super) struct SeenTable {
     /// Each expected column that the table has had, with all columns that it had at the same time.
     pub(super) companions: BTreeMap<String, BTreeSet<String>>,
     unlogged: BTreeSet<String>,
+    /// Whether the table had the key's default column when the source last looked.
+    has_key_in_catalog: bool,
+    /// Whether an event has had that column since the source last started.
+    pub(super) had_event_with_key: bool,
+}
+
+/// Where a table's columns come from. The log lags behind the catalog.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum ColumnsOrigin {
+    Catalog,
+    Event,
 }
 
 impl SeenTables {
@@ -64,7 +76,7 @@ impl SeenTables {
     /// The columns that the table has had together with `name`; `None` if it never had `name`.
     fn find_companions(&self, name: &str, table: OutboxTable<'_>) -> Option<&BTreeSet<String>> {
         let of_this_run = self.find_table(table).and_then(|own| own.companions.get(name));
-        of_this_run.or_else(|| self.of_earlier_runs.get(&table.full_name())?.get(name))
+        of_this_run.or_else(|| self.of_earlier_runs.get(&hash_table_name(&table.full_name()))?.get(name))
     }
 
     /// A column that the table never had together with `name`; `None` also if it never had `name`.
@@ -72,6 +84,19 @@ impl SeenTables {
         let companions = self.find_companions(name, table)?;
         let mut columns = table.columns.iter();
         columns.find(|column| !table.unlogged.contains(column) && !companions.contains(*column))
+    }
+}
+
+impl ProcessorFields {
+    /// The fields that a table may lack, but not because of a rename.
+    fn watched_fields(&self, selection: SelectedAs) -> impl Iterator<Item = &ReferencedField> {
+        self.fields.iter().filter(move |field| match field.purpose {
+            FieldPurpose::Header => true,
+            FieldPurpose::Key | FieldPurpose::Optional => {
+                field.is_default && self.watches_default_columns && selection == SelectedAs::Outbox
+            }
+            _ => false,
+        })
     }
 }
 
@@ -231,14 +256,19 @@ impl OutboxFields {
         let (mut unlogged, mut renamed) = (BTreeMap::new(), CompanionColumns::new());
         let masks = || self.rules.processors.iter().filter(|rules| rules.is_mask);
         let is_masked = |name: &String| masks().any(|mask| mask.columns.contains(name));
+        let fields = || self.processors.iter().flat_map(|outbox| outbox.watched_fields(SelectedAs::Outbox));
+        let is_key = |name: &String| fields().any(|field| field.purpose == FieldPurpose::Key && field.name == *name);
         for (table, selection) in tables {
-            self.note_columns(table, selection);
+            self.note_columns(table, selection, ColumnsOrigin::Catalog);
             // Forget a dropped column. Otherwise a column that is added later would look like its new name. A mask's
-            // column stays, because only the checkpoint shows that the rule has no typo.
+            // column stays, because only the checkpoint shows that the rule has no typo. So does the key's column.
             let seen = self.rules.lock();
-            if let Some(mut earlier) = seen.of_earlier_runs.get(&table.full_name()).cloned() {
-                earlier.retain(|name, _| is_masked(name) || seen.find_column_in_place_of(name, table).is_some());
-                renamed.insert(table.full_name(), earlier);
+            let hash = hash_table_name(&table.full_name());
+            if let Some(mut earlier) = seen.of_earlier_runs.get(&hash).cloned() {
+                earlier.retain(|name, _| {
+                    is_masked(name) || is_key(name) || seen.find_column_in_place_of(name, table).is_some()
+                });
+                renamed.insert(hash, earlier);
             }
             if !table.unlogged.is_empty() {
                 unlogged.insert(
@@ -261,20 +291,27 @@ impl OutboxFields {
             .unwrap_or_default()
     }
 
-    /// Whether the table has had the field's column at another time, and has another column in its place.
-    pub(super) fn is_renamed(&self, field: &ReferencedField, table: OutboxTable<'_>) -> bool {
-        self.rules.lock().find_column_in_place_of(&field.name, table).is_some()
+    /// Whether the table has had the missing field's column, and has another column in its place. The key's column also
+    /// counts if it was dropped, which is the last step of a gradual rename.
+    pub(super) fn has_lost_column(&self, outbox: &ProcessorFields, field: &ReferencedField, table: OutboxTable<'_>) -> bool {
+        if !outbox.watched_fields(SelectedAs::Outbox).any(|watched| std::ptr::eq(watched, field)) {
+            return false;
+        }
+        let seen = self.rules.lock();
+        let is_added_later = seen.find_table(table).is_some_and(|own| own.has_key_in_catalog && !own.had_event_with_key);
+        seen.find_column_in_place_of(&field.name, table).is_some()
+            || field.purpose == FieldPurpose::Key && !is_added_later && seen.find_companions(&field.name, table).is_some()
     }
 
-    pub(super) fn note_columns(&self, table: OutboxTable<'_>, selection: SelectedAs) {
+    pub(super) fn note_columns(&self, table: OutboxTable<'_>, selection: SelectedAs, origin: ColumnsOrigin) {
         let outbox = self.processor_for_table(table.name_case, table.schema, table.name);
-        let mut of_headers = Vec::from_iter(outbox.into_iter().flat_map(|outbox| &outbox.fields));
-        of_headers.retain(|field| field.purpose == FieldPurpose::Header && table.is_field_in_replication_log(field));
-        if self.rules.processors.is_empty() && of_headers.is_empty() {
+        let watched = outbox.into_iter().flat_map(|outbox| outbox.watched_fields(selection));
+        let (present, absent): (Vec<_>, Vec<_>) = watched.partition(|field| table.is_field_in_replication_log(field));
+        if self.rules.processors.is_empty() && present.is_empty() && absent.is_empty() {
             return;
         }
         let unpacked = outbox.filter(|outbox| selection == SelectedAs::Outbox && outbox.layout.is_some());
-        let logged = unpacked.map_or_else(
+        let logged: Vec<String> = unpacked.map_or_else(
             || {
                 table
                     .columns
@@ -292,9 +329,23 @@ impl OutboxFields {
             .entry((table.schema.to_owned(), table.name.to_owned()))
             .or_default();
         own.unlogged.extend(table.unlogged.iter().cloned());
+        let has_key = present.iter().any(|field| field.purpose == FieldPurpose::Key);
+        match origin {
+            ColumnsOrigin::Catalog => own.has_key_in_catalog = has_key,
+            ColumnsOrigin::Event => own.had_event_with_key |= has_key,
+        }
+        // Forget a dropped column. Otherwise a column that is added later would look like its new name.
+        for field in absent.iter().filter(|field| field.purpose != FieldPurpose::Key) {
+            let is_dropped = |known: &BTreeSet<String>| logged.iter().all(|column| known.contains(column));
+            if own.companions.get(&field.name).is_some_and(is_dropped)
+                && !self.rules.expected_columns().any(|name| name == field.name)
+            {
+                own.companions.remove(&field.name);
+            }
+        }
         let of_rules = (self.rules.processors.iter())
             .flat_map(|rules| rules.columns.iter().filter(|name| rules.finds(name, &logged)));
-        for name in of_rules.chain(of_headers.iter().map(|field| &field.name)) {
+        for name in of_rules.chain(present.iter().map(|field| &field.name)) {
             own.companions
                 .entry(name.clone())
                 .or_default()

@@ -106,7 +106,8 @@ pub struct OutboxFacts {
     pub companion_columns: Arc<CompanionColumns>,
 }
 
-/// Maps `schema.table`, and then a column that a mask, a filter or an additional header reads, to the column's companions.
+/// Maps tables, and then a column whose rename must be noticed, to the column's companions. All tables of one shape share
+/// an entry, whose key has the hashes of their names.
 ///
 /// The companions are all columns that the table has had at the same time as that column. The column counts as renamed if
 /// the table lacks it, and has a column that is no companion.

@@ -12,6 +12,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use nested::{NestedMember, NestedPaths, ScannedFields};
+use tailpost_config::is_nearly_equal;
 use tailpost_config::pipeline::FieldNames;
 use tailpost_config::syntax::template::ROW_ORIGIN_FIELDS;
 use tailpost_core::row::{CellValue, Column, ColumnKind, Row, Table};
@@ -355,9 +356,11 @@ impl FieldRegistry {
     pub(super) fn extract_message_fields<'a>(&'a self, content: &'a Bytes) -> Option<EventFields<'a>> {
         let text = std::str::from_utf8(content).ok()?;
         let mut members = vec![None; self.names.len()];
+        let mut has_other_members = false;
         json::for_each_member(text, |written, value| {
-            if let Some(slot) = self.names.iter().position(|name| written.equals_text(name)) {
-                members[slot] = Some(value);
+            match self.names.iter().position(|name| written.equals_text(name)) {
+                Some(slot) => members[slot] = Some(value),
+                None => has_other_members = true,
             }
         })
         .ok()?;
@@ -374,6 +377,7 @@ impl FieldRegistry {
         }
         Some(EventFields::Members {
             members,
+            has_other_members,
             content,
             names: self,
             scanned,
@@ -458,6 +462,8 @@ pub(super) enum EventFields<'a> {
     None { names: Option<&'a FieldRegistry> },
     Members {
         members: Vec<Option<&'a str>>,
+        /// Whether the message has a member without a slot.
+        has_other_members: bool,
         content: &'a Bytes,
         names: &'a FieldRegistry,
         scanned: ScannedFields,
@@ -588,6 +594,38 @@ impl<'a> EventFields<'a> {
                 .columns
                 .get(names.column_index(self.choose_listed_slot(names, slot))?)?,
         ))
+    }
+
+    /// The top-level fields that no setting reads, that are not null, and whose names `is_wanted` accepts.
+    pub(super) fn unread_fields(&self, is_wanted: impl Fn(&str) -> bool) -> Vec<(String, FieldValue<'a>)> {
+        let mut found = Vec::new();
+        let mut add = |names: &FieldRegistry, name: &str, value: FieldValue<'a>| {
+            if is_wanted(name) && !value.is_null() && !names.names.iter().any(|read| read == name) {
+                found.push((name.to_owned(), value));
+            }
+        };
+        match *self {
+            Self::Members { has_other_members: true, content, names, .. } => {
+                // The message was read before, so it is a JSON object.
+                let _ = json::for_each_member(str::from_utf8(content).unwrap_or_default(), |name, value| {
+                    add(names, &name.decoded_text().unwrap_or_default(), FieldValue::from_json(value, content));
+                });
+            }
+            Self::Cells { names, table, row, .. } => {
+                for (column, value) in table.columns.iter().zip(&row.values) {
+                    add(names, &column.name, FieldValue::from_cell(value, column.kind));
+                }
+            }
+            Self::Members { .. } | Self::None { .. } => {}
+        }
+        found
+    }
+
+    /// Whether a top-level field that no setting reads has nearly the slot's name.
+    pub(super) fn has_other_spelling_of(&self, names: &FieldRegistry, slot: FieldSlot) -> bool {
+        let slots = names.listed_slots(slot).unwrap_or(std::slice::from_ref(&slot));
+        let is_near = |name: &str| slots.iter().any(|slot| is_nearly_equal(name, names.name(*slot)));
+        !self.unread_fields(is_near).is_empty()
     }
 
     /// Whether the path starts at a column whose value the log does not contain.

@@ -352,6 +352,7 @@ impl OutboxProcessor {
             permits_missing_fields: config.permits_missing_fields,
             names_aggregate_id: config.columns.written_keys.contains(&"aggregate_id")
                 && !config.columns.aggregate_id.contains('.'),
+            is_ordered_by_key: sink.is_ordered_by_key(),
             needs_payload: payload_template.is_none(),
         };
         Self {

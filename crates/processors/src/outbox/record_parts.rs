@@ -49,6 +49,7 @@ pub(super) struct RecordMapping {
     pub(super) permits_missing_fields: bool,
     /// Whether the pipeline file names a top-level field as the aggregate id.
     pub(super) names_aggregate_id: bool,
+    pub(super) is_ordered_by_key: bool,
     /// Whether an event must have the payload's field.
     pub(super) needs_payload: bool,
 }
@@ -721,8 +722,11 @@ impl RecordMapping {
             // No table guard has judged a document. A message, or the JSON inside a column, may have no aggregate id.
             None => {
                 let slot = self.columns.aggregate_id;
-                let is_expected = self.names_aggregate_id && matches!(fields, EventFields::Cells { .. });
-                return (is_expected && fields.field(slot) == FieldValue::Missing).then(|| self.names.name(slot));
+                let is_expected = || {
+                    self.names_aggregate_id && matches!(fields, EventFields::Cells { .. })
+                        || self.is_ordered_by_key && fields.has_other_spelling_of(&self.names, slot)
+                };
+                return (fields.field(slot) == FieldValue::Missing && is_expected()).then(|| self.names.name(slot));
             }
             Some(KeySource::Field(field)) => vec![(fields.field(field.slot), self.names.name(field.slot))],
             Some(KeySource::Template(template)) => Vec::from_iter(

@@ -188,6 +188,64 @@ fn a_restart_hides_no_rename_and_takes_no_dropped_column_for_one() {
 }
 
 #[test]
+fn a_default_column_that_a_table_has_had_counts_as_named() {
+    // `catalog` is a look of the source, `restart` begins a run with the checkpoint, and any other step is a row.
+    for (settings, steps, expected) in [
+        ("", "aggregate_id, entity_id", "halts `[NEW, aggregate_id]`"),
+        ("", "catalog aggregate_id, entity_id", "halts `key: null`"),
+        ("", "aggregate_id, restart, catalog entity_id, restart, catalog entity_id, entity_id", "halts"),
+        ("", "catalog aggregate_id entity_id, aggregate_id entity_id, entity_id", "halts"),
+        ("", "catalog aggregate_id x, restart, catalog x, restart, catalog x, x", "halts"),
+        ("", "event_type, kind", "halts `columns.event_type`"),
+        ("", "id, uuid", "halts `columns.event_id`"),
+        ("", "catalog entity_id, entity_id", "sent"),
+        ("", "event_type x, x, x y", "sent"),
+        // The row is older than the column.
+        ("", "catalog aggregate_id event_type x, x", "sent"),
+        ("", "catalog aggregate_id x, restart, catalog aggregate_id x, x", "sent"),
+        ("on_missing: skip", "aggregate_id, entity_id", "sent"),
+        ("key: null", "aggregate_id x, x", "sent"),
+        ("columns: {aggregate_id: [entity_id, aggregate_id]}", "aggregate_id, entity_id", "sent"),
+    ] {
+        let start = || pipeline(ONE_TABLE, &outbox(settings));
+        let (mut running, mut outcome) = (start(), String::new());
+        for step in steps.split(", ") {
+            if let Some(columns) = step.strip_prefix("catalog ") {
+                running = with_catalog(running, SelectedAs::Outbox, &[("outbox", &format!("payload {columns}"))]);
+            } else if step == "restart" {
+                let saved = running.source.outbox_fields().companion_columns();
+                running = start();
+                running.source.outbox_fields().restore_companion_columns(&saved);
+            } else {
+                let event = row(&format!("{step} payload=1"));
+                outcome = outcome_in(&mut ProcessorChain::new(&running), &running, event);
+            }
+        }
+        let (kind, words) = expected.split_once(' ').unwrap_or((expected, ""));
+        assert!(outcome.starts_with(kind) && outcome.contains(words), "{steps}: {outcome}");
+    }
+}
+
+#[test]
+fn the_checkpoint_keeps_the_columns_of_every_tenant_in_one_list() {
+    let names = Vec::from_iter((0..1000).map(|n| format!("tenant_{n}")));
+    let mut catalog = Vec::from_iter(names.iter().map(|name| (name.as_str(), "payload email")));
+    let start = || pipeline(MANY_TABLES, &mask("email", ""));
+    let first = with_catalog(start(), SelectedAs::Outbox, &catalog);
+    let saved = first.source.outbox_fields().companion_columns();
+    assert_eq!(saved.len(), 1);
+    let of_0_5_0 = serde_json::from_str(r#"{"public.tenant_999":{"email":["email","payload"]}}"#).unwrap();
+    catalog[999].1 = "payload contact";
+    for saved in [&*saved, &of_0_5_0] {
+        let next = start();
+        next.source.outbox_fields().restore_companion_columns(saved);
+        let next = with_catalog(next, SelectedAs::Outbox, &catalog);
+        let renamed = row_of(SelectedAs::Outbox, "tenant_999", "payload=1 contact=a");
+        assert_outcome(&next, renamed, "halts no column `email`");
+    }
+}
+
+#[test]
 fn a_dropped_masked_column_halts_no_later_start_but_a_row_with_an_unknown_column_does() {
     for (runs, cells, expected) in [
         (&["payload zone", "payload"][..], "payload=1", "sent"),

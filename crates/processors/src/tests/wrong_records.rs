@@ -145,6 +145,7 @@ fn a_fault_of_one_event_makes_it_invalid_unless_a_setting_permits_it() {
             "on_missing: skip",
         ),
         ("", message("{'payload': 1}"), "not valid JSON", "on_missing: skip"),
+        ("", message(r#"{"aggregateId": 7, "payload": 1}"#), "`aggregate_id`", "on_missing: skip"),
         (
             "",
             message("\u{feff}{\"payload\": 1}"),
@@ -193,6 +194,9 @@ fn harmless_events_pass() {
         ("", message(r#""paid""#)),
         ("", message(r#""{\"total\": 1}""#)),
         ("", message(r#"{"payload": 1}"#)),
+        ("", message(r#"{"aggregateId": null, "order_id": 7, "payload": {"aggregateId": 7}}"#)),
+        ("", message(r#"{"aggregate_id": null, "aggregateId": 7, "payload": 1}"#)),
+        ("key: null", message(r#"{"aggregateId": 7, "payload": 1}"#)),
         ("key: '${a}:${b}'", row("a b payload=1")),
         (
             "",

@@ -13,7 +13,6 @@ use tailpost_backfill::{InsertIdentifier, Snapshot};
 use tailpost_config::MongodbSourceConfig;
 use tailpost_core::event::SelectedAs;
 use tailpost_core::position::{LogPosition, RowIdentity};
-use tailpost_core::report::log_failure;
 use tailpost_core::report::plural::{agree, count_of};
 use tailpost_source::backfill_plan::BackfillPlan;
 use tailpost_source::progress::table_progress::with_progress;
@@ -240,7 +239,6 @@ impl Snapshot for DocumentSnapshot<'_> {
                         .await?;
                 }
             }
-            decoder.take_warning().inspect(|text| log_failure!(warn, text));
             sender.flush().await?;
         }
         if deleted > 0 {
