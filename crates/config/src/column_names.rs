@@ -69,10 +69,15 @@ pub fn may_be_sent_mark(name: &str) -> bool {
 /// Whether a poller would hold an event back until the time in this column. Only whole names count, because
 /// `flight_delayed_until` is the application's own data.
 pub fn is_due_time_name(name: &str) -> bool {
-    const NAMES: &str = "availableat availablefrom delayuntil delayeduntil deliverafter deliverat dueat notbefore \
-        processafter publishafter publishat runat scheduleat scheduledat scheduledfor scheduledtime sendafter sendat \
-        visibleafter visibleat";
-    NAMES.split(' ').any(|known| column_names_match_loosely(known, name))
+    const VERBS: &str = "available delay delayed deliver dispatch due emit execute fire process publish run schedule \
+        scheduled send trigger visible";
+    const OTHERS: &str = "availablefrom delayuntil delayeduntil notbefore scheduledfor scheduledtime";
+    let name = lowercase_alphanumerics(name);
+    let verb = name.strip_suffix("at").or_else(|| name.strip_suffix("after"));
+    match verb {
+        Some(verb) => VERBS.split(' ').any(|known| known == verb),
+        None => OTHERS.split(' ').any(|known| known == name),
+    }
 }
 
 /// Whether a poller would drop an event after the time in this column.

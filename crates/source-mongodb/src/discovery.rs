@@ -3,8 +3,8 @@
 use async_trait::async_trait;
 use bson::{RawDocumentBuf, doc};
 use tailpost_config::dsn::LegacyUuids;
-use tailpost_core::event::Change;
 use tailpost_config::{DocumentFormat, MongodbDsn, NamePattern, SourceConfig};
+use tailpost_core::event::Change;
 use tailpost_core::report::diagnosis;
 use tailpost_core::row::{DeclaredType, SqlScalar};
 use tailpost_source::contract::DatabaseDiscovery;

@@ -33,10 +33,7 @@ pub(crate) struct ValueStyle {
 
 impl ValueStyle {
     pub(crate) fn new(format: DocumentFormat, legacy_uuids: Option<LegacyUuids>) -> Self {
-        Self {
-            format,
-            legacy_uuids,
-        }
+        Self { format, legacy_uuids }
     }
 
     /// Whether the value is a legacy UUID that should become text, but the order of its bytes is not known.
@@ -74,11 +71,7 @@ impl ValueStyle {
     }
 }
 
-pub(crate) fn write_json(
-    out: &mut Vec<u8>,
-    value: RawBsonRef<'_>,
-    style: ValueStyle,
-) -> Result<(), UnreadableBson> {
+pub(crate) fn write_json(out: &mut Vec<u8>, value: RawBsonRef<'_>, style: ValueStyle) -> Result<(), UnreadableBson> {
     JsonWriter {
         out,
         format: style.format,
@@ -267,12 +260,7 @@ mod tests {
 
     fn to_json(document: &RawDocument, format: DocumentFormat) -> Option<String> {
         let mut out = Vec::new();
-        write_json(
-            &mut out,
-            RawBsonRef::Document(document),
-            ValueStyle::new(format, None),
-        )
-        .ok()?;
+        write_json(&mut out, RawBsonRef::Document(document), ValueStyle::new(format, None)).ok()?;
         Some(String::from_utf8(out).unwrap())
     }
 
@@ -336,7 +324,10 @@ mod tests {
             };
             let read = |format, order| {
                 let style = ValueStyle::new(format, order);
-                (style.uuid_text(binary), style.is_uuid_of_unknown_order(RawBsonRef::Binary(binary)))
+                (
+                    style.uuid_text(binary),
+                    style.is_uuid_of_unknown_order(RawBsonRef::Binary(binary)),
+                )
             };
             let uuid = "00112233-4455-6677-8899-aabbccddeeff".to_owned();
             assert_eq!(read(DocumentFormat::Plain, Some(order)), (Some(uuid), false));

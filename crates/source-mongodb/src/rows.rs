@@ -71,15 +71,12 @@ impl DocumentDecoder {
                 break;
             };
             let (name, start) = (element.key().as_str(), self.text.len());
-            let written = element
-                .value()
-                .map_err(UnreadableBson::from)
-                .and_then(|value| {
-                    if self.style.is_uuid_of_unknown_order(value) {
-                        legacy_uuids.push(name.to_owned());
-                    }
-                    self.write_cell(value)
-                });
+            let written = element.value().map_err(UnreadableBson::from).and_then(|value| {
+                if self.style.is_uuid_of_unknown_order(value) {
+                    legacy_uuids.push(name.to_owned());
+                }
+                self.write_cell(value)
+            });
             let (kind, scalar) = written.unwrap_or_else(|UnreadableBson| {
                 self.text.truncate(start);
                 unreadable.push(name.to_owned());
@@ -210,10 +207,11 @@ impl DocumentDecoder {
 }
 
 fn describe_legacy_uuid(field: &str) -> Diagnosis {
-    diagnosis!("`{field}` is a legacy UUID (binary subtype 3), and the DSN does not name the order of its bytes").with_remedy(
-        "add `uuidRepresentation=javaLegacy` to the DSN, or `csharpLegacy` or `pythonLegacy`, as the application's \
+    diagnosis!("`{field}` is a legacy UUID (binary subtype 3), and the DSN does not name the order of its bytes")
+        .with_remedy(
+            "add `uuidRepresentation=javaLegacy` to the DSN, or `csharpLegacy` or `pythonLegacy`, as the application's \
          driver stores them",
-    )
+        )
 }
 
 fn split_into_cells(text: &Bytes, fields: &[DecodedField<'_>]) -> Vec<CellValue> {

@@ -87,12 +87,23 @@ over_each!(a_row_that_is_due_later_is_not_sent: postgres, mysql);
 fn a_row_that_is_due_later_is_not_sent(db: Db) {
     let bed = kept_rows::bed(db);
     let mut app = bed.app();
-    app.run("ALTER TABLE events ADD available_at timestamp(6) NULL, ADD expires_at timestamp(6) NULL");
+    // The due time has no zone, so only the first row shows that the application's clock is UTC.
+    let (local, now) = match db {
+        Db::Postgres => ("timestamp", "(now() AT TIME ZONE 'UTC')"),
+        _ => ("datetime", "utc_timestamp()"),
+    };
+    app.run(&format!(
+        "ALTER TABLE events ADD available_at {local} NULL, ADD expires_at timestamp(6) NULL"
+    ));
     let mut relay = kept_rows::relay(&bed, "", "");
     relay.start_ready();
-    app.run("INSERT INTO events (id, payload, available_at, expires_at) VALUES ('now', '1', now(), '2037-01-01')");
-    relay.wait_published(1);
-    app.run("INSERT INTO events (id, payload, available_at) VALUES ('later', '2', '2037-01-01')");
-    relay.wait_halted(&["its `available_at` lies ahead", "columns.due_at: null"]);
+    app.run(&format!(
+        "INSERT INTO events (id, payload, available_at, expires_at) \
+         VALUES ('now', '1', {now}, '2037-01-01'), ('later', '2', {now} + INTERVAL '3' HOUR, NULL)"
+    ));
+    let words = ["its `available_at` lies ahead", "columns.due_at: null"];
+    relay.wait_halted(&words);
+    relay.start();
+    relay.wait_halted(&words);
     assert_eq!(bed.values(1), ["1"]);
 }

@@ -423,7 +423,9 @@ impl ProcessorFields {
 /// The way through a rename, and the setting that permits a missing column. `setting` is where its name is corrected.
 fn other_remedies(field: &ReferencedField, setting: &str, is_lost: bool) -> Vec<String> {
     let list = match field.purpose {
-        _ if setting.starts_with("columns.") => (is_lost || !field.is_default).then(|| format!("[NEW, {}]", field.name)),
+        _ if setting.starts_with("columns.") => {
+            (is_lost || !field.is_default).then(|| format!("[NEW, {}]", field.name))
+        }
         FieldPurpose::Header => Some(format!("{{from: [OTHER, {}]}}", field.name)),
         _ => None,
     };
@@ -432,8 +434,11 @@ fn other_remedies(field: &ReferencedField, setting: &str, is_lost: bool) -> Vec<
         (FieldPurpose::Key, "key" | "columns.aggregate_id") => {
             Some("to send records without a key, set `key: null`, and name no such column")
         }
-        (FieldPurpose::Named | FieldPurpose::Optional, "columns.event_id") => Some("to take the ids from the log's positions, set it to `null`"),
-        (FieldPurpose::Named, "columns.partition" | "idempotency_key") | (FieldPurpose::Header | FieldPurpose::Optional, _) => {
+        (FieldPurpose::Named | FieldPurpose::Optional, "columns.event_id") => {
+            Some("to take the ids from the log's positions, set it to `null`")
+        }
+        (FieldPurpose::Named, "columns.partition" | "idempotency_key")
+        | (FieldPurpose::Header | FieldPurpose::Optional, _) => {
             Some("to do without the column, set `on_missing: skip`")
         }
         (FieldPurpose::Named, _) => Some("to do without the column, remove that setting"),

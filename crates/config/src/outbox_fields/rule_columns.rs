@@ -76,7 +76,11 @@ impl SeenTables {
     /// The columns that the table has had together with `name`; `None` if it never had `name`.
     fn find_companions(&self, name: &str, table: OutboxTable<'_>) -> Option<&BTreeSet<String>> {
         let of_this_run = self.find_table(table).and_then(|own| own.companions.get(name));
-        of_this_run.or_else(|| self.of_earlier_runs.get(&hash_table_name(&table.full_name()))?.get(name))
+        of_this_run.or_else(|| {
+            self.of_earlier_runs
+                .get(&hash_table_name(&table.full_name()))?
+                .get(name)
+        })
     }
 
     /// A column that the table never had together with `name`; `None` also if it never had `name`.
@@ -256,7 +260,11 @@ impl OutboxFields {
         let (mut unlogged, mut renamed) = (BTreeMap::new(), CompanionColumns::new());
         let masks = || self.rules.processors.iter().filter(|rules| rules.is_mask);
         let is_masked = |name: &String| masks().any(|mask| mask.columns.contains(name));
-        let fields = || self.processors.iter().flat_map(|outbox| outbox.watched_fields(SelectedAs::Outbox));
+        let fields = || {
+            self.processors
+                .iter()
+                .flat_map(|outbox| outbox.watched_fields(SelectedAs::Outbox))
+        };
         let is_key = |name: &String| fields().any(|field| field.purpose == FieldPurpose::Key && field.name == *name);
         for (table, selection) in tables {
             self.note_columns(table, selection, ColumnsOrigin::Catalog);
@@ -293,14 +301,26 @@ impl OutboxFields {
 
     /// Whether the table has had the missing field's column, and has another column in its place. The key's column also
     /// counts if it was dropped, which is the last step of a gradual rename.
-    pub(super) fn has_lost_column(&self, outbox: &ProcessorFields, field: &ReferencedField, table: OutboxTable<'_>) -> bool {
-        if !outbox.watched_fields(SelectedAs::Outbox).any(|watched| std::ptr::eq(watched, field)) {
+    pub(super) fn has_lost_column(
+        &self,
+        outbox: &ProcessorFields,
+        field: &ReferencedField,
+        table: OutboxTable<'_>,
+    ) -> bool {
+        if !outbox
+            .watched_fields(SelectedAs::Outbox)
+            .any(|watched| std::ptr::eq(watched, field))
+        {
             return false;
         }
         let seen = self.rules.lock();
-        let is_added_later = seen.find_table(table).is_some_and(|own| own.has_key_in_catalog && !own.had_event_with_key);
+        let is_added_later = seen
+            .find_table(table)
+            .is_some_and(|own| own.has_key_in_catalog && !own.had_event_with_key);
         seen.find_column_in_place_of(&field.name, table).is_some()
-            || field.purpose == FieldPurpose::Key && !is_added_later && seen.find_companions(&field.name, table).is_some()
+            || field.purpose == FieldPurpose::Key
+                && !is_added_later
+                && seen.find_companions(&field.name, table).is_some()
     }
 
     pub(super) fn note_columns(&self, table: OutboxTable<'_>, selection: SelectedAs, origin: ColumnsOrigin) {

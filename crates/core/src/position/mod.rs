@@ -44,8 +44,9 @@ pub use mysql::{
 pub use parts::{InRowPosition, RowMessagePosition};
 pub use postgres::{Lsn, Partial, PostgresEventPosition, PostgresPosition};
 pub use reader_identity::{
-    CompanionColumns, CreatedSlots, GapHistory, OutboxFacts, PipelineFileFacts, PublicationRevision, ReaderIdentity,
-    RecoveryFlag, RecoveryFlagUsage, RetentionFacts, SelectionFacts, SlotIdentity, UnprefixedIdOutbox,
+    ClockOffset, ClockOffsets, CompanionColumns, CreatedSlots, GapHistory, OutboxFacts, PipelineFileFacts,
+    PublicationRevision, ReaderIdentity, RecoveryFlag, RecoveryFlagUsage, RetentionFacts, SelectionFacts, SlotIdentity,
+    UnprefixedIdOutbox,
 };
 pub use recent_rows::{RecentOutboxes, RecentRow, RecentRows, RowFloor};
 pub use selections::SelectionHistory;

@@ -104,6 +104,18 @@ pub struct OutboxFacts {
     /// For each renamed outbox with skipped rows, a time soon after the last such row, in microseconds since 1970.
     pub skipped_until_us: BTreeMap<String, i64>,
     pub companion_columns: Arc<CompanionColumns>,
+    pub clock_offsets: Arc<ClockOffsets>,
+}
+
+/// By `schema.table` or by prefix, for the outboxes whose due times have no zone.
+pub type ClockOffsets = BTreeMap<String, ClockOffset>;
+
+/// How far an application's clock was ahead of UTC.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ClockOffset {
+    pub minutes: i16,
+    /// When an event last showed that offset, in days since 1970.
+    pub day: i32,
 }
 
 /// Maps tables, and then a column whose rename must be noticed, to the column's companions. All tables of one shape share
@@ -154,6 +166,7 @@ impl Serialize for ReaderIdentity {
         serialize_if_set(&mut map, "renamed_outboxes", &outboxes.renamed_outboxes)?;
         serialize_if_set(&mut map, "skipped_until_us", &outboxes.skipped_until_us)?;
         serialize_if_set(&mut map, "companion_columns", &outboxes.companion_columns)?;
+        serialize_if_set(&mut map, "clock_offsets", &outboxes.clock_offsets)?;
         map.end()
     }
 }
@@ -383,7 +396,8 @@ mod tests {
             r#""selections":[{"since_us":5,"scope":{}}],"kept_log":{"since_us":6,"keep_seconds":7},"#,
             r#""uncleaned":{"since_us":8,"keep_seconds":9},"created_slots":{"main":true,"replay":false},"#,
             r#""publication_changed_us":10,"outbox_ids":[11],"renamed_outboxes":{"b":"a"},"#,
-            r#""skipped_until_us":{"b":12},"companion_columns":{"t":{"a":["a","b"]}}}"#
+            r#""skipped_until_us":{"b":12},"companion_columns":{"t":{"a":["a","b"]}},"#,
+            r#""clock_offsets":{"t":{"minutes":60,"day":13}}}"#
         );
         for (stored, written) in [(empty, empty), (full, full), (r#"{"of_a_later_version":1}"#, empty)] {
             let read: ReaderIdentity = serde_json::from_str(stored).unwrap();

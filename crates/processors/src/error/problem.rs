@@ -35,7 +35,7 @@ pub enum EventProblem {
     Scheduled,
     #[error("its `{field}` lies ahead, and tailpost sends every event at once")]
     #[remedy(
-        "write such rows when they are due, as docs/operate/scheduled-events.md shows, or send this one then, with a \
+        "write such events when they are due, as docs/operate/scheduled-events.md shows, or send this one then, with a \
          restart or `tailpost dlq replay`. If that is a local time, set `time_zone`. If that time does not delay the event, set `columns.due_at: null`"
     )]
     DueLater { field: String },

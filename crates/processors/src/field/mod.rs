@@ -605,10 +605,19 @@ impl<'a> EventFields<'a> {
             }
         };
         match *self {
-            Self::Members { has_other_members: true, content, names, .. } => {
+            Self::Members {
+                has_other_members: true,
+                content,
+                names,
+                ..
+            } => {
                 // The message was read before, so it is a JSON object.
                 let _ = json::for_each_member(str::from_utf8(content).unwrap_or_default(), |name, value| {
-                    add(names, &name.decoded_text().unwrap_or_default(), FieldValue::from_json(value, content));
+                    add(
+                        names,
+                        &name.decoded_text().unwrap_or_default(),
+                        FieldValue::from_json(value, content),
+                    );
                 });
             }
             Self::Cells { names, table, row, .. } => {

@@ -480,8 +480,8 @@ impl OutboxProcessor {
         if let OutboxChange::Message(message) = change {
             self.require_whole_message(event, message, &fields)?;
         }
-        self.due_time.require_due(event, &fields, &self.mapping.names)?;
         self.mapping.require_room_for_generation(change)?;
+        self.due_time.require_due(event, change, &fields, &self.mapping.names)?;
         let decoded = self.mapping.decode_payload(payload)?;
         let payload = decoded.as_ref().map_or(payload, FieldValue::Binary);
         let text = |slot| self.mapping.field_text(&fields, slot);

@@ -7,6 +7,16 @@ use super::OutboxChange;
 /// An application that keeps inventing prefixes must not fill the memory or the log.
 const MAX_OUTBOXES: usize = 100;
 
+impl OutboxChange<'_> {
+    /// The prefix of a message, or the full name of a row's table.
+    pub(super) fn outbox_name(self) -> String {
+        match self {
+            Self::Message(message) => message.prefix.to_string(),
+            Self::Insert(row) => format!("{}.{}", row.table.schema, row.table.name),
+        }
+    }
+}
+
 #[derive(Debug, Default)]
 pub(super) struct NotedOutboxes {
     noted: HashSet<String>,
@@ -16,10 +26,7 @@ pub(super) struct NotedOutboxes {
 impl NotedOutboxes {
     #[cold]
     pub(super) fn note(&mut self, change: OutboxChange<'_>) {
-        let outbox = match change {
-            OutboxChange::Message(message) => message.prefix.to_string(),
-            OutboxChange::Insert(row) => format!("{}.{}", row.table.schema, row.table.name),
-        };
+        let outbox = change.outbox_name();
         if self.noted.len() < MAX_OUTBOXES && !self.noted.contains(&outbox) {
             self.noted.insert(outbox.clone());
             self.unreported.push(outbox);

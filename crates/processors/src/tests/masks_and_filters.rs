@@ -193,9 +193,21 @@ fn a_default_column_that_a_table_has_had_counts_as_named() {
     for (settings, steps, expected) in [
         ("", "aggregate_id, entity_id", "halts `[NEW, aggregate_id]`"),
         ("", "catalog aggregate_id, entity_id", "halts `key: null`"),
-        ("", "aggregate_id, restart, catalog entity_id, restart, catalog entity_id, entity_id", "halts"),
-        ("", "catalog aggregate_id entity_id, aggregate_id entity_id, entity_id", "halts"),
-        ("", "catalog aggregate_id x, restart, catalog x, restart, catalog x, x", "halts"),
+        (
+            "",
+            "aggregate_id, restart, catalog entity_id, restart, catalog entity_id, entity_id",
+            "halts",
+        ),
+        (
+            "",
+            "catalog aggregate_id entity_id, aggregate_id entity_id, entity_id",
+            "halts",
+        ),
+        (
+            "",
+            "catalog aggregate_id x, restart, catalog x, restart, catalog x, x",
+            "halts",
+        ),
         ("", "event_type, kind", "halts `columns.event_type`"),
         ("", "id, uuid", "halts `columns.event_id`"),
         ("", "catalog entity_id, entity_id", "sent"),
@@ -205,13 +217,21 @@ fn a_default_column_that_a_table_has_had_counts_as_named() {
         ("", "catalog aggregate_id x, restart, catalog aggregate_id x, x", "sent"),
         ("on_missing: skip", "aggregate_id, entity_id", "sent"),
         ("key: null", "aggregate_id x, x", "sent"),
-        ("columns: {aggregate_id: [entity_id, aggregate_id]}", "aggregate_id, entity_id", "sent"),
+        (
+            "columns: {aggregate_id: [entity_id, aggregate_id]}",
+            "aggregate_id, entity_id",
+            "sent",
+        ),
     ] {
         let start = || pipeline(ONE_TABLE, &outbox(settings));
         let (mut running, mut outcome) = (start(), String::new());
         for step in steps.split(", ") {
             if let Some(columns) = step.strip_prefix("catalog ") {
-                running = with_catalog(running, SelectedAs::Outbox, &[("outbox", &format!("payload {columns}"))]);
+                running = with_catalog(
+                    running,
+                    SelectedAs::Outbox,
+                    &[("outbox", &format!("payload {columns}"))],
+                );
             } else if step == "restart" {
                 let saved = running.source.outbox_fields().companion_columns();
                 running = start();
@@ -222,7 +242,10 @@ fn a_default_column_that_a_table_has_had_counts_as_named() {
             }
         }
         let (kind, words) = expected.split_once(' ').unwrap_or((expected, ""));
-        assert!(outcome.starts_with(kind) && outcome.contains(words), "{steps}: {outcome}");
+        assert!(
+            outcome.starts_with(kind) && outcome.contains(words),
+            "{steps}: {outcome}"
+        );
     }
 }
 

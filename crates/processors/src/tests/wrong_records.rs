@@ -145,7 +145,12 @@ fn a_fault_of_one_event_makes_it_invalid_unless_a_setting_permits_it() {
             "on_missing: skip",
         ),
         ("", message("{'payload': 1}"), "not valid JSON", "on_missing: skip"),
-        ("", message(r#"{"aggregateId": 7, "payload": 1}"#), "`aggregate_id`", "on_missing: skip"),
+        (
+            "",
+            message(r#"{"aggregateId": 7, "payload": 1}"#),
+            "`aggregate_id`",
+            "on_missing: skip",
+        ),
         (
             "",
             message("\u{feff}{\"payload\": 1}"),
@@ -161,6 +166,24 @@ fn a_fault_of_one_event_makes_it_invalid_unless_a_setting_permits_it() {
         ("", row("payload"), "tombstone", "tombstone_on_null: true"),
         ("", outside, "rolled back", "allow_non_transactional: true"),
         ("", row(&tomorrow), "`available_at`", "columns: {due_at: null}"),
+        (
+            "",
+            row(&tomorrow.replace("available_at", "execute_at")),
+            "`execute_at`",
+            "columns: {due_at: null}",
+        ),
+        (
+            "",
+            row("available_at=infinity payload=1"),
+            "`available_at`",
+            "columns: {due_at: null}",
+        ),
+        (
+            "",
+            message(r#"{"availableAt": 9000000000, "payload": 1}"#),
+            "`availableAt`",
+            "columns: {due_at: null}",
+        ),
     ] {
         let selection = "outbox: {tables: [public.outbox], prefixes: [outbox]}";
         let refusing = pipeline(selection, &outbox(settings));
@@ -194,7 +217,10 @@ fn harmless_events_pass() {
         ("", message(r#""paid""#)),
         ("", message(r#""{\"total\": 1}""#)),
         ("", message(r#"{"payload": 1}"#)),
-        ("", message(r#"{"aggregateId": null, "order_id": 7, "payload": {"aggregateId": 7}}"#)),
+        (
+            "",
+            message(r#"{"aggregateId": null, "order_id": 7, "payload": {"aggregateId": 7}}"#),
+        ),
         ("", message(r#"{"aggregate_id": null, "aggregateId": 7, "payload": 1}"#)),
         ("key: null", message(r#"{"aggregateId": 7, "payload": 1}"#)),
         ("key: '${a}:${b}'", row("a b payload=1")),
@@ -207,6 +233,18 @@ fn harmless_events_pass() {
         (
             "additional_headers: {at: available_at}",
             row(&format!("available_at={tomorrow} payload=1")),
+        ),
+        (
+            "",
+            row(&format!("created_at={tomorrow} available_at={tomorrow} payload=1")),
+        ),
+        (
+            "",
+            message(r#"{"createdAt": 9000000000, "available_at": 9000000000, "payload": 1}"#),
+        ),
+        (
+            "",
+            message(r#"{"send_after": 30, "payload": {"available_at": 9000000000}}"#),
         ),
         // This time lies after the commit, and has passed since.
         ("", row("available_at=2024-01-01T00:00:00Z payload=1")),

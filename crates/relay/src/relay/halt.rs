@@ -56,8 +56,9 @@ impl<S: Sink> Relay<S> {
         if (self.policy.halted.is_some() || self.failures.has_permanent_failure())
             && self.transaction.is_none()
             && low > self.window.first_seq_after_resume_point()
-            && let Some(position) = self.sent.position_after(Seq(low.0 - 1))
+            && let Some(mut position) = self.sent.position_after(Seq(low.0 - 1))
         {
+            self.processing.chain.exchange_clock_offsets(&mut position);
             self.window.add_resume_point_at_watermark(position);
             return true;
         }

@@ -207,7 +207,8 @@ impl<S: Sink> Relay<S> {
         None
     }
 
-    fn begin_batch(&mut self, batch: LogBatch) {
+    fn begin_batch(&mut self, mut batch: LogBatch) {
+        self.processing.chain.exchange_clock_offsets(&mut batch.end);
         self.notify_listeners(&RelayUpdate::Taken(&batch));
         self.search.begin_batch(&batch.end);
         self.sent.begin_batch(self.window.next_seq(), &batch.end);

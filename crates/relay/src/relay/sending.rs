@@ -235,7 +235,8 @@ impl<S: Sink> Relay<S> {
     }
 
     /// Marks a position to resume from. A transactional sink gets it with its next commit.
-    pub(super) fn add_resume_point(&mut self, (position, skipped): ResumePoint) {
+    pub(super) fn add_resume_point(&mut self, (mut position, skipped): ResumePoint) {
+        self.processing.chain.exchange_clock_offsets(&mut position);
         match &mut self.transaction {
             None => self.window.add_resume_point(position, skipped),
             Some(transaction) => transaction.add_resume_point(position, skipped),

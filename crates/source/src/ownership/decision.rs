@@ -172,6 +172,7 @@ impl StartFacts<'_> {
                 renamed_outboxes: BTreeMap::new(),
                 skipped_until_us: outboxes.skipped_until_us.clone(),
                 companion_columns: outboxes.companion_columns.clone(),
+                clock_offsets: outboxes.clock_offsets.clone(),
             },
         }
     }

@@ -43,7 +43,7 @@ keys! {
         /// The field with the time before which the event is `invalid`, because tailpost [cannot
         /// wait](../operate/scheduled-events.md); `null` for none.
         due_at: DueField = field_names_parser().map(DueField::Named).or_null(DueField::None).with_computed_default(|_| DueField::ByName)
-            .with_documented_default("a column such as `available_at`, or none with `column_formats`"),
+            .with_documented_default("a field such as `available_at`, or none with `column_formats`"),
         retry: RetryColumns = RetryColumnKeys::section().map_to_settings(),
         // Those of `aggregate_type`, `aggregate_id` and `event_type` that the file sets.
         written_keys: Vec<&'static str> = constant_section(Vec::new()),
@@ -78,7 +78,7 @@ impl OutboxColumns {
 /// The field with the time at which an event is due.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum DueField {
-    /// Any column whose name says so, unless a record reads it.
+    /// Any field whose name says so, unless a record reads it.
     ByName,
     Named(FieldNames),
     None,
