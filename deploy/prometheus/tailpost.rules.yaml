@@ -77,11 +77,11 @@ groups:
           summary: "PostgreSQL drops unsent events of pipeline {{ $labels.pipeline }} after {{ $value | humanize1024 }}B more of WAL"
           description: "Let the pipeline catch up, end the server's oldest open transaction, or raise max_slot_wal_keep_size."
       - alert: TailpostBinlog
-        expr: tailpost_binlog_left_seconds < tailpost_binlog_window_seconds / 2
+        expr: tailpost_binlog_left_seconds < tailpost_binlog_window_seconds / 2 or tailpost_binlog_window_seconds == 0
         labels: {severity: critical}
         annotations:
           summary: "The binlog file with unsent events of pipeline {{ $labels.pipeline }} expires in {{ $value | humanizeDuration }}"
-          description: "Let the pipeline catch up, or raise binlog_expire_logs_seconds."
+          description: "Let the pipeline catch up, or raise the binlog's retention, as tailpost check shows."
       - alert: TailpostOplog
         expr: tailpost_oplog_left_seconds < tailpost_oplog_window_seconds / 2
         labels: {severity: critical}

@@ -4,6 +4,7 @@
 use std::os::unix::fs::symlink;
 
 use crate::support::beds::mysql::MysqlBed;
+use crate::support::cli::tailpost;
 use crate::support::mysql::Flavor;
 use crate::support::relay::Relay;
 use crate::support::server::OwnServer;
@@ -95,6 +96,11 @@ fn the_remedies_for_mariadb_on_rds_name_parameter_group_and_retention() {
         ],
     );
     bed.run("CREATE TABLE mysql.rds_configuration (name TEXT, value TEXT); INSERT INTO mysql.rds_configuration VALUES ('binlog retention hours', NULL)");
+    relay.start_ready();
+    assert!(relay.wait_alert("binlog").contains("as soon as it can"));
+    relay.stop();
+    let made = tailpost(["init", &bed.url, "--new-outbox", "--to", "stdout"]);
+    assert!(made.stderr.contains("rds_set_configuration"), "{made:?}");
     for (hours, line) in [
         ("NULL", "warn  binlog retention hours: not set"),
         ("2", "warn  binlog retention hours: 2"),

@@ -54,6 +54,16 @@ pub(crate) fn describe_log_at_risk(pipeline: &PipelineReport) -> Option<(AlertKi
             ));
             (AlertKind::Slot, text)
         }
+        RetainedLog::Binlog {
+            window_seconds: Some(0),
+            ..
+        } => {
+            let text = diagnosis!(
+                "the service removes binlog files as soon as it can, so events are lost while tailpost is stopped"
+            )
+            .with_remedy("set the binlog's retention, as `tailpost check` shows");
+            (AlertKind::Binlog, text)
+        }
         RetainedLog::Binlog { .. } => {
             let (left, window) = in_older_half(kept.binlog_seconds())?;
             let text = diagnosis!(

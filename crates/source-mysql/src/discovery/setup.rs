@@ -10,10 +10,11 @@ use tailpost_source::contract::DatabaseDiscovery;
 use tailpost_source::discovery::{FoundTable, NEW_OUTBOX, NewOutbox, OutboxPlan, ServerSetup};
 
 use super::{MysqlDiscovery, quote_name};
-use crate::connection::managed::remedy_for_global_variable;
+use crate::connection::managed::{SET_RDS_RETENTION, remedy_for_global_variable};
 use crate::connection::server::{ServerVariables, quote_literal};
 use crate::error::MysqlError;
 use crate::history::schema::quoted_table_name;
+use crate::monitor::retention::{RDS_SETTING, query_rds_hours};
 use crate::start::session::{is_full_row_image, register_as_replica};
 
 /// The server's error codes for a missing privilege on a database, a table, a column and the whole server.
@@ -192,7 +193,11 @@ impl MysqlDiscovery {
     }
 
     async fn plan_binlog_settings_and_grants(&mut self) -> Result<ServerSetup, MysqlError> {
-        let mut setup = plan_binlog_setting_changes(&ServerVariables::query(&mut self.client).await?);
+        let variables = ServerVariables::query(&mut self.client).await?;
+        let mut setup = plan_binlog_setting_changes(&variables);
+        if matches!(variables.hosting(), DatabaseHosting::Rds | DatabaseHosting::Aurora) {
+            self.plan_rds_retention(&mut setup).await?;
+        }
         setup.client = self.client_command();
         // The id is random, so that no replica loses its entry in the server's list. Our entry ends with the connection.
         let mut replica = self.endpoint.connect().await?;
@@ -220,6 +225,22 @@ impl MysqlDiscovery {
             setup.offered.push(process);
         }
         Ok(setup)
+    }
+
+    /// The service keeps no binlog by default. The grant lets the pipeline watch that setting.
+    async fn plan_rds_retention(&mut self, setup: &mut ServerSetup) -> Result<(), MysqlError> {
+        let hours = query_rds_hours(&mut self.client).await?;
+        let is_unset =
+            format!("EXISTS (SELECT 1 FROM mysql.rds_configuration WHERE name = '{RDS_SETTING}' AND value IS NULL)");
+        setup.add(
+            conditional_statement(&is_unset, SET_RDS_RETENTION),
+            hours.flatten().is_none(),
+        );
+        setup.add(
+            self.grant_statement("SELECT", "mysql.rds_configuration"),
+            hours.is_none(),
+        );
+        Ok(())
     }
 
     fn client_command(&self) -> String {

@@ -34,14 +34,15 @@ pub(crate) async fn query_rds_hours(client: &mut MysqlClient) -> Result<Option<O
     }
 }
 
-/// How long a closed file stays; `None` if files do not expire, or the server does not tell.
+/// How long a closed file stays; `None` if files do not expire, or the server does not tell. RDS, Aurora and Azure promise
+/// nothing without a setting.
 pub(super) async fn query_window_seconds(client: &mut MysqlClient) -> Result<Option<u64>, MysqlError> {
     let variables = ServerVariables::query(client).await?;
     Ok(match variables.hosting() {
         DatabaseHosting::Rds | DatabaseHosting::Aurora => query_rds_hours(client)
             .await?
-            .flatten()
-            .map(|hours| u64::from(hours) * 3600),
+            .map(|hours| u64::from(hours.unwrap_or(0)) * 3600),
+        DatabaseHosting::Azure => Some(expiry_seconds(&variables).unwrap_or(0.0) as u64),
         DatabaseHosting::CloudSql => None,
         _ if variables.get("binlog_expire_logs_auto_purge") == Some("OFF") => None,
         _ => expiry_seconds(&variables).map(|seconds| seconds as u64),
