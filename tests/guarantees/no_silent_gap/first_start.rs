@@ -14,7 +14,7 @@ use crate::support::queues::{self, Queue};
 use crate::support::relay::Relay;
 use crate::support::server::OwnServer;
 use crate::support::target::{Answer, Target};
-use crate::support::{ANY_OUTBOX, Bed, DEADLINE, Db, EditText, Event, eventually, over_each};
+use crate::support::{ANY_OUTBOX, Bed, DEADLINE, Db, EditText, Event, OUTBOX, TestBed, eventually, over_each};
 
 const REFUSAL: [&str; 3] = ["this is a first start", "`start.backfill`", "`existing_rows: skip`"];
 const SKIP: &str = "  existing_rows: skip\n";
@@ -273,6 +273,19 @@ fn a_start_that_waits_for_its_first_slot_alerts_and_then_sends_the_rows_of_that_
             .contains("not_captured")
     });
     assert_values(&bed, 1..=2);
+}
+
+#[test]
+fn a_first_start_for_messages_alerts_until_it_can_log_in() {
+    let bed = TestBed::new();
+    let limit_connections = |count: i32| bed.run(&format!("ALTER DATABASE {} CONNECTION LIMIT {count}", bed.name));
+    let mut relay = bed.relay(OUTBOX);
+    limit_connections(0);
+    relay.start();
+    assert!(relay.wait_alert("not_captured").contains("may not exist yet"));
+    limit_connections(-1);
+    relay.wait_ready();
+    assert_eq!(relay.metric("tailpost_not_captured", &[]), 0.0);
 }
 
 over_each!(latest_is_refused_once_it_may_skip_an_event_and_its_fixed_position_survives_a_lost_state:

@@ -102,12 +102,18 @@ pub(crate) async fn alert_while_slot_is_missing<T>(
 }
 
 async fn update_alert(config: &PostgresSourceConfig, source_handle: &SourceHandle) {
-    if let Ok(Some(is_missing)) = timeout(SLOT_QUERY_TIMEOUT, Box::pin(is_slot_missing(config))).await {
-        let slot = &config.slot;
-        let text = diagnosis!("slot `{slot}` does not exist yet, so the server keeps no events for this pipeline")
-            .with_remedy("end the wait that `tailpost status` shows");
-        source_handle.set_uncaptured_tables(Vec::from_iter(is_missing.then_some(text)));
-    }
+    let answer = timeout(SLOT_QUERY_TIMEOUT, Box::pin(is_slot_missing(config))).await;
+    let slot = &config.slot;
+    let text = match answer.ok().flatten() {
+        Some(false) => return source_handle.set_uncaptured_tables(Vec::new()),
+        Some(true) => diagnosis!("slot `{slot}` does not exist yet, so the server keeps no events for this pipeline"),
+        // The rows of an outbox table wait for the first start.
+        None if config.outbox.prefixes.is_empty() && config.tables.is_empty() => return,
+        None => {
+            diagnosis!("slot `{slot}` may not exist yet, and without it the server keeps no events for this pipeline")
+        }
+    };
+    source_handle.set_uncaptured_tables(vec![text.with_remedy("end the wait that `tailpost status` shows")]);
 }
 
 /// `None` if a server does not answer.
