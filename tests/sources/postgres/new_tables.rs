@@ -10,7 +10,7 @@ use crate::support::{ANY_OUTBOX, DEADLINE, EditText, Emit, TestBed};
 
 const COLUMNS: &str =
     "(id SERIAL PRIMARY KEY, aggregate_id TEXT DEFAULT 'k', payload TEXT, created_at TIMESTAMPTZ DEFAULT now())";
-const ADDED: &str = "rows that were deleted before are lost";
+const ADDED: &str = "a new table was added to the publication";
 
 /// A running pipeline of the outboxes `o_*`, of which `o_a` exists.
 fn started(bed: &TestBed) -> Relay {
@@ -106,6 +106,33 @@ fn a_table_that_is_written_to_while_it_is_added_gives_each_row_once_and_in_order
     });
     bed.wait_confirmed_to_the_end();
     assert_eq!(bed.values(count), numbers(count));
+}
+
+#[test]
+fn a_new_table_alerts_only_if_rows_were_deleted_before_it_was_added() {
+    let bed = TestBed::new();
+    let mut relay = started(&bed);
+    relay.stop();
+    bed.run(&format!(
+        "CREATE TABLE o_empty {COLUMNS}; CREATE TABLE o_kept {COLUMNS}; {}",
+        insert("o_kept", 1)
+    ));
+    bed.run(&format!("BEGIN; {} ROLLBACK", insert("o_kept", 0)));
+    relay.run_once();
+    bed.run(&format!(
+        "CREATE TABLE o_b {COLUMNS}; {} DELETE FROM o_b",
+        insert("o_b", 0)
+    ));
+    relay.start();
+    relay.wait_not_captured(&["`public.o_b`", "deleted before it joined"]);
+    bed.run(&(insert("o_b", 2) + "DELETE FROM o_b"));
+    assert_eq!(bed.values(2), numbers(2));
+    relay.stop();
+    relay.start();
+    relay.wait_not_captured(&["`public.o_b`"]);
+    relay.stop();
+    relay.run_once_with(&["--accept-gap"]);
+    relay.run_once();
 }
 
 #[test]

@@ -224,7 +224,15 @@ impl PgoutputAssembler {
                     },
                 );
             }
-            AdoptionStep::Copied { columns, snapshot } => {
+            AdoptionStep::Copied {
+                columns,
+                snapshot,
+                lacks_deleted_rows,
+            } => {
+                if lacks_deleted_rows {
+                    let (table, place) = (selected_as.to_string(), commit.into());
+                    self.note_moment(selection, Moment::DeletedBeforeJoining { table, place });
+                }
                 self.note_moment(
                     selection,
                     Moment::Loading {

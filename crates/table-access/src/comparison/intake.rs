@@ -12,6 +12,7 @@ use super::held::HeldBatch;
 use super::{Comparison, Moment, restore};
 
 const CATALOG_CHANGED: &str = "the publication or a selected table was changed";
+const DELETED_BEFORE_JOINING: &str = "its first rows were deleted before it joined the publication";
 const TABLE_REPLACED: &str = "the table was replaced";
 
 /// Why the first held batch cannot pass.
@@ -49,6 +50,14 @@ impl Comparison {
                 renamed_ids,
                 place,
             } => self.note_creation(&fold_name(&table, case), (id, &renamed_ids), place, sent),
+            Moment::DeletedBeforeJoining { table, place } => {
+                let is_answered = Some(place) <= self.outboxes.common().answered_until;
+                let facts = &mut self.outboxes.change(&fold_name(&table, case), now).facts;
+                // The deleted rows of an older table were never this pipeline's events.
+                if facts.is_new && !is_answered {
+                    (facts.possible_loss, self.is_alert_outdated) = (Some(DELETED_BEFORE_JOINING.into()), true);
+                }
+            }
             Moment::Replaced { table } => {
                 self.outboxes.change(&fold_name(&table, case), now).forget_rows();
                 self.schedule.outdate_listing(now);

@@ -28,6 +28,8 @@ pub enum Moment {
         renamed_ids: Vec<u32>,
         place: Option<LogCoordinates>,
     },
+    /// The outbox has joined the publication, and had lost rows by then.
+    DeletedBeforeJoining { table: String, place: LogCoordinates },
     /// The outbox is now another table, whose rows may have been read under another name.
     Replaced { table: String },
     /// The outbox has lost all its rows here, and its counter may begin anew.

@@ -17,12 +17,34 @@ pub(super) struct TableCopy {
     pub(super) statement: String,
 }
 
+/// The signs that a table was written to. A rollback leaves them too.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct EarlierWrites {
+    has_pages: bool,
+    /// A session reports its statistics up to ten seconds late.
+    has_counted_deletes: bool,
+}
+
+pub(super) async fn query_earlier_writes(
+    control: &ControlConnection,
+    relation: u32,
+) -> Result<EarlierWrites, PostgresError> {
+    let sql = "SELECT coalesce(sum(pg_relation_size(relid)), 0) > 0, sum(pg_stat_get_tuples_deleted(relid)) > 0 \
+               FROM (SELECT relid FROM pg_partition_tree($1::oid) UNION SELECT $1::oid::regclass) tree";
+    let rows = control.query_rows(ACTION, sql, &[&relation]).await?;
+    Ok(EarlierWrites {
+        has_pages: first_cell(&rows, ACTION)?,
+        has_counted_deletes: rows.first().map_or(Ok(false), |row| column_value(row, 1, ACTION))?,
+    })
+}
+
 /// Begins the transaction that copies a table. Returns `None` if the table was dropped. With `first_xid`, the rows of
 /// earlier transactions are left out.
 pub(super) async fn begin_table_copy(
     control: &ControlConnection,
     relation: u32,
     first_xid: Option<u32>,
+    earlier_writes: EarlierWrites,
 ) -> Result<Option<TableCopy>, PostgresError> {
     let table = loop {
         let Some(table) = query_table_name(control, relation).await? else {
@@ -69,8 +91,15 @@ pub(super) async fn begin_table_copy(
         texts.join(", ")
     );
     let snapshot = query_snapshot(control).await?;
+    let is_empty = format!("SELECT NOT EXISTS (SELECT FROM {table})");
+    let lacks_deleted_rows = earlier_writes.has_counted_deletes
+        || earlier_writes.has_pages && first_cell(&control.query_rows(ACTION, &is_empty, &[]).await?, ACTION)?;
     Ok(Some(TableCopy {
-        step: AdoptionStep::Copied { columns, snapshot },
+        step: AdoptionStep::Copied {
+            columns,
+            snapshot,
+            lacks_deleted_rows,
+        },
         statement,
     }))
 }

@@ -13,6 +13,7 @@
 pub(crate) mod copy;
 
 use std::collections::HashMap;
+use std::collections::hash_map::Entry;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -69,6 +70,9 @@ pub(crate) enum AdoptionStep {
     Copied {
         columns: Vec<CopiedColumn>,
         snapshot: CopySnapshot,
+        /// Whether the table shows that rows were deleted before it was added.
+        #[serde(default)]
+        lacks_deleted_rows: bool,
     },
     /// The table is gone, or its rows could not be copied.
     NotCopied,
@@ -124,7 +128,7 @@ impl TableAdopter<'_> {
         if journal.are_table_additions_done_at(query_lowest_confirmed_lsn(&control).await?) {
             journal.transactions.clear();
         }
-        let mut waits = HashMap::new();
+        let (mut waits, mut earlier_writes) = (HashMap::new(), HashMap::new());
         let mut backoff = Backoff::with_doubling_delay(FIRST_PAUSE, MAX_PAUSE);
         loop {
             let mut obstacles = Vec::new();
@@ -151,6 +155,10 @@ impl TableAdopter<'_> {
                 }
             }
             for table in journal.pending.clone() {
+                // Later writes are in the log, so only the first look counts.
+                if let Entry::Vacant(unknown) = earlier_writes.entry(table.oid) {
+                    unknown.insert(copy::query_earlier_writes(&control, table.oid).await?);
+                }
                 let open = query_writer_xids(&control, &[table.oid], false).await?;
                 let wait = waits.entry(table.oid).or_insert_with(|| OpenWriteTransactions {
                     xids: open.clone(),
@@ -158,7 +166,8 @@ impl TableAdopter<'_> {
                 });
                 wait.xids.retain(|xid| open.contains(xid));
                 if wait.xids.is_empty() {
-                    self.finish_adding_table(&control, &mut journal, &table).await?;
+                    self.finish_adding_table(&control, &mut journal, &table, earlier_writes[&table.oid])
+                        .await?;
                 } else if wait.since.elapsed() >= LONG_WAIT_THRESHOLD {
                     obstacles.push(
                         diagnosis!(
@@ -241,24 +250,13 @@ impl TableAdopter<'_> {
         control.execute(ACTION, "COMMIT").await?;
         *journal = next;
         failpoint::hit("after_add_table");
-        if self.starter.config.slot_kind.is_of_dev() {
-            return Ok(());
+        if !self.starter.config.slot_kind.is_of_dev() {
+            tracing::info!(
+                table = %table.name,
+                publication = self.publication(),
+                "a new table was added to the publication, and its existing rows are published"
+            );
         }
-        let count = format!(
-            "SELECT count(*) FROM (SELECT FROM {} LIMIT 10000000) counted",
-            table.name.quoted()
-        );
-        let rows = control
-            .query_rows(ACTION, &count, &[])
-            .await
-            .and_then(|rows| first_cell::<i64>(&rows, ACTION));
-        tracing::warn!(
-            table = %table.name,
-            rows = rows.ok(),
-            publication = self.publication(),
-            "a new table was added to the publication; its existing rows are published, but rows that were deleted \
-             before are lost"
-        );
         Ok(())
     }
 
@@ -269,6 +267,7 @@ impl TableAdopter<'_> {
         control: &ControlConnection,
         journal: &mut AdoptionJournal,
         table: &PendingTable,
+        earlier_writes: copy::EarlierWrites,
     ) -> Result<(), PostgresError> {
         const ACTION: &str = "finish adding a table to the publication";
         invalidate_publication_cache(control, self.publication()).await?;
@@ -277,7 +276,7 @@ impl TableAdopter<'_> {
                 .report
                 .dev_catch_up()
                 .and_then(|catch_up| catch_up.first_copied_xid());
-            let Some(copy) = copy::begin_table_copy(control, table.oid, first_xid).await? else {
+            let Some(copy) = copy::begin_table_copy(control, table.oid, first_xid, earlier_writes).await? else {
                 return Ok(None);
             };
             let next = self.record_add_table_step(control, journal, table, copy.step).await?;
