@@ -200,8 +200,8 @@ impl RangeCoverageGaps {
                 ));
             } else if table.is_purged && !has_met_all_ids && !table.has_backfill_selection_changed {
                 self.add_failure(format!(
-                    "published rows were deleted, changed or moved, and `{name}` does not reach back to --since, so events may be \
-                     missing: {verb} from the log, or give a later --since"
+                    "published rows were deleted, changed or moved, so `{name}` may lack events of the range: \
+                     {verb} from the log, or give a later --since"
                 ));
             }
             if table.has_backfill_selection_changed {

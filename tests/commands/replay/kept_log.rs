@@ -142,6 +142,27 @@ fn a_replay_fails_as_incomplete_if_rows_in_its_range_were_deleted() {
     assert_eq!(count(&replay(&relay, &["--since", &since, "--dry-run"])), 0);
 }
 
+over_each!(a_replay_notices_a_purge_that_has_kept_the_oldest_row: postgres, #[ignore] mysql, #[ignore] mariadb);
+fn a_replay_notices_a_purge_that_has_kept_the_oldest_row(db: Db) {
+    let bed = kept_rows::bed(db);
+    // Without an integer key, a row is known by its time.
+    bed.app().run("CREATE TABLE events2 (id varchar(9) PRIMARY KEY, payload text, created_at timestamp(6) DEFAULT current_timestamp(6))");
+    let mut relay = bed.relay(&kept_rows::pipeline(&bed, "latest", "").edit("<schema>.events", "'<schema>.events*'"));
+    relay.run_once();
+    kept_rows::insert(&mut bed.app(), 0..10);
+    for id in ["a", "b", "c"] {
+        bed.app()
+            .run(&format!("INSERT INTO events2 (id, payload) VALUES ('{id}', '1')"));
+    }
+    relay.run_once();
+    let options = ["--since", "1h", "--from", "rows", "--dry-run"];
+    assert_eq!(count(&replay(&relay, &options)), 13);
+    for (table, id) in [("events", "e5"), ("events2", "b")] {
+        bed.app().run(&format!("DELETE FROM {table} WHERE id = '{id}'"));
+        incomplete(&relay, &options, &format!("{table}` may lack events"));
+    }
+}
+
 #[test]
 #[ignore = "make test-all"]
 fn a_replay_fails_as_incomplete_if_it_cannot_find_the_backfilled_rows_in_its_range() {
@@ -211,7 +232,7 @@ fn a_replay_fails_as_incomplete_if_one_of_two_outbox_tables_was_emptied_or_renam
     let options = ["--since", "1h", "--from", "rows", "--dry-run"];
     assert_eq!(count(&replay(&relay, &options)), 2);
     bed.app().run("DELETE FROM events2");
-    incomplete(&relay, &options, "events2` does not reach back");
+    incomplete(&relay, &options, "events2` may lack events");
     bed.app().run("ALTER TABLE events2 RENAME TO old_events");
     incomplete(&relay, &options, "events2` had events within the range");
 }

@@ -122,3 +122,25 @@ fn check_warns_if_the_field_of_the_order_is_missing_or_has_another_type() {
             .checked(0, &["come out of turn"]);
     }
 }
+
+#[test]
+#[ignore = "make test-all"]
+fn a_replay_notices_a_purge_that_has_kept_the_oldest_document() {
+    let bed = MongodbBed::new();
+    let mut relay = bed.relay(&with_start("<start>"));
+    relay.run_once();
+    let now = DateTime::now().timestamp_millis();
+    let document =
+        |n: i64| doc! {"_id": n, "aggregate_id": "k", "payload": n, "created_at": DateTime::from_millis(now + n)};
+    bed.app().insert("outbox", (1..=3).map(document));
+    relay.run_once();
+    let replay = || relay.command(&["replay"], &["--since", "1h", "--from", "rows", "--dry-run"]);
+    assert_eq!(replay().code, 0);
+    bed.app()
+        .run(doc! {"delete": "outbox", "deletes": [{"q": {"_id": 2}, "limit": 1}]});
+    let purged = replay();
+    assert!(
+        purged.code == 1 && purged.stderr.contains("may lack events"),
+        "{purged:?}"
+    );
+}

@@ -1,6 +1,7 @@
 //! The facts about a pipeline's past that a replay needs: where its events begin, and how far back its log is kept.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -29,6 +30,19 @@ pub struct FirstRun {
     /// The outboxes that have had rows, as `schema.table`.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub outboxes: BTreeMap<String, OutboxHistory>,
+    /// Some rows that were read, sorted by their times. A replay from rows notices a purge by their absence.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub sampled_rows: Vec<SampledRow>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct SampledRow {
+    /// The value of the time column, in microseconds since 1970.
+    pub time_us: i64,
+    pub table: Arc<str>,
+    /// `None` unless the key is an integer.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub key: Option<i64>,
 }
 
 /// The rows that a pipeline has read from one outbox. Times are microseconds since 1970.
@@ -59,6 +73,32 @@ impl FirstRun {
     const MAX_OUTBOXES: usize = 32;
     /// After this time without a row, an outbox gives its place to another one.
     const IDLE_US: i64 = 30 * 24 * 3600 * 1_000_000;
+
+    const MAX_SAMPLED_ROWS: usize = 24;
+
+    pub fn room_for_sampled_rows(&self) -> usize {
+        Self::MAX_SAMPLED_ROWS.saturating_sub(self.sampled_rows.len())
+    }
+
+    /// Thins the sample out so that its gaps grow with their age, as the ranges of replays do.
+    pub fn add_sampled_row(&mut self, row: SampledRow, now_us: i64) {
+        let rows = &mut self.sampled_rows;
+        let Err(at) = rows.binary_search(&row) else { return };
+        rows.insert(at, row);
+        if rows.len() <= Self::MAX_SAMPLED_ROWS {
+            return;
+        }
+        let age = |at: usize| {
+            now_us
+                .saturating_sub(rows[at].time_us)
+                .max(0)
+                .saturating_add(10_000_000)
+        };
+        let gap_without = |at: &usize| age(at - 1) as f64 / age(at + 1) as f64;
+        let densest = (1..rows.len() - 1).min_by(|one, other| gap_without(one).total_cmp(&gap_without(other)));
+        let surplus = densest.filter(|_| age(1) < Self::IDLE_US).unwrap_or(0);
+        rows.remove(surplus);
+    }
 
     /// Whether an outbox without a history may have had rows.
     pub fn has_reached_tracked_outbox_limit(&self) -> bool {
@@ -131,6 +171,23 @@ impl RetentionWindow {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_sample_of_a_week_has_a_row_of_every_age() {
+        const WEEK_SECONDS: i64 = 7 * 86_400;
+        let mut run = FirstRun::default();
+        for time_us in (0..=WEEK_SECONDS).step_by(10).map(|seconds| seconds * 1_000_000) {
+            let (table, key) = ("t".into(), None);
+            run.add_sampled_row(SampledRow { time_us, table, key }, time_us);
+        }
+        let ages = Vec::from_iter(
+            run.sampled_rows
+                .iter()
+                .map(|row| WEEK_SECONDS - row.time_us / 1_000_000 + 10),
+        );
+        assert_eq!((ages.len(), ages[0]), (FirstRun::MAX_SAMPLED_ROWS, WEEK_SECONDS + 10));
+        assert!(ages.windows(2).all(|pair| pair[0] <= 3 * pair[1]), "{ages:?}");
+    }
 
     #[test]
     fn when_the_list_of_tracked_outboxes_is_full_a_new_outbox_can_only_replace_an_idle_one() {

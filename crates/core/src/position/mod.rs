@@ -30,7 +30,7 @@ pub use compared::{
     Comeback, ComparedOutbox, ComparedOutboxes, GapEvidence, GrowingColumn, KnownValues, MissedRows, OldRows,
     SkippedRows,
 };
-pub use first_run::{FirstRun, OutboxHistory, RetentionWindow};
+pub use first_run::{FirstRun, OutboxHistory, RetentionWindow, SampledRow};
 pub use horizon::{HighestKeys, Horizon, Horizons, RefilledOutbox, RowsBeforeGap};
 pub use id_counters::{IdCounter, IdCounters, IdGeneration};
 pub use landmark::Landmark;

@@ -28,6 +28,8 @@ pub(crate) struct ReplayedDocuments<'a> {
     /// The documents that the backfill's condition leaves out; `None` if there was no backfill.
     unchosen: Option<InsertedRows>,
     oldest_published_us: Option<i64>,
+    /// The times of the sampled documents that were not met yet.
+    unmet_samples_us: Vec<i64>,
     found: ReplayedTable,
 }
 
@@ -72,7 +74,10 @@ impl<'a> ReplayedDocuments<'a> {
                 }
             }
         }
+        let sampled = replay.sampled_rows_in_range();
+        let sampled = sampled.filter(|row| *row.table == name && replay.time_column.is_none());
         Ok(Self {
+            unmet_samples_us: sampled.map(|row| row.time_us).collect(),
             replay,
             name,
             time_path: replay.time_column.as_deref().unwrap_or(fields.time_column),
@@ -113,6 +118,9 @@ impl<'a> ReplayedDocuments<'a> {
         identity: RowIdentity,
     ) -> Result<Option<i64>, TableError> {
         let (replay, time) = (self.replay, self.read_time(document));
+        if let Some((first_us, _)) = time {
+            self.unmet_samples_us.retain(|sampled_us| *sampled_us != first_us);
+        }
         let is_old = time.is_some_and(|(_, last_us)| last_us < self.start_us) && !replay.takes_every_row;
         let was_left_out = is_old
             && self
@@ -146,7 +154,8 @@ impl<'a> ReplayedDocuments<'a> {
             && self.replay.overlaps_outbox_time_range(&self.history)
             && self
                 .oldest_published_us
-                .is_none_or(|oldest_us| Some(truncate_to_second(oldest_us)) > published_us.max(since_us));
+                .is_none_or(|oldest_us| Some(truncate_to_second(oldest_us)) > published_us.max(since_us))
+            || !self.unmet_samples_us.is_empty();
         self.replay
             .tally
             .lock_findings()

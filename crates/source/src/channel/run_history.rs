@@ -7,7 +7,7 @@ use tailpost_config::OutboxFields;
 use tailpost_config::pipeline::find_column;
 use tailpost_core::batch::LogBatch;
 use tailpost_core::event::{ChangeEvent, SelectedAs};
-use tailpost_core::position::{EventPosition, FirstRun, ReaderIdentity};
+use tailpost_core::position::{EventPosition, FirstRun, ReaderIdentity, SampledRow};
 use tailpost_core::row::{ColumnKind, Row, Table};
 use tailpost_time::time_format::{EarliestTime, TimeFormat};
 
@@ -37,6 +37,18 @@ struct WatchedTable {
     time_column: Option<usize>,
     earliest: EarliestTime,
     integer_key: Option<usize>,
+}
+
+impl WatchedTable {
+    /// `None` if the row has no time.
+    fn sample_row(&self, event: &ChangeEvent) -> Option<SampledRow> {
+        let cell = |at: Option<usize>| outbox_row(event)?.1.values.get(at?)?.bytes();
+        Some(SampledRow {
+            time_us: self.time_form.parse_epoch_micros(cell(self.time_column)?)?,
+            table: Arc::clone(&self.name),
+            key: cell(self.integer_key).and_then(|text| str::from_utf8(text).ok()?.parse().ok()),
+        })
+    }
 }
 
 /// The table's first key column, if it is an integer.
@@ -134,7 +146,8 @@ impl RunHistoryRecorder {
         let history = first_run.find_or_add_outbox_history(&watched.name, last.commit_time_us)?;
         keep_minimum(&mut history.oldest_row_us, watched.earliest.epoch_micros());
         keep_minimum(&mut history.lowest_key, keys.map(|(low, _)| low));
-        if history.until_us <= last.commit_time_us {
+        let is_new_step = history.until_us <= last.commit_time_us;
+        if is_new_step {
             history.until_us = (last.commit_time_us / STEP_US * STEP_US).saturating_add(STEP_US);
         }
         match (&first.position, &last.position) {
@@ -151,6 +164,11 @@ impl RunHistoryRecorder {
                 let lag_us = last_row_us.map(|row_us| last.commit_time_us.saturating_sub(row_us));
                 history.lag_us = history.lag_us.or(lag_us);
             }
+        }
+        let first_rows = events.iter().take(first_run.room_for_sampled_rows());
+        let sampled = first_rows.chain(is_new_step.then_some(last));
+        for row in sampled.filter_map(|event| watched.sample_row(event)) {
+            first_run.add_sampled_row(row, last.commit_time_us);
         }
         Some(())
     }

@@ -45,7 +45,7 @@ pub struct ReplayedTable {
     pub ahead_of_clock: u64,
     /// Wanted rows that their library has marked as sent.
     pub spent: u64,
-    /// Whether the table's oldest published rows are gone, and wanted rows may have gone with them.
+    /// Whether a sampled row of the range is gone, or the table's oldest published rows, and perhaps wanted rows with them.
     pub is_purged: bool,
     /// Whether rows were left out, although the backfill sent more rows than its condition chooses today.
     pub has_fewer_rows_than_backfill_sent: bool,

@@ -1,7 +1,7 @@
 //! The settings and the findings of a replay from stored rows.
 
 use tailpost_config::{BackfillConfig, ProcessorConfig};
-use tailpost_core::position::{OutboxHistory, RowIdentity};
+use tailpost_core::position::{OutboxHistory, RowIdentity, SampledRow};
 
 use crate::TimeRange;
 use crate::replay::{PublishHistory, SharedReplayFindings};
@@ -60,6 +60,14 @@ impl RowReplay {
             findings.unpublished += 1;
         }
         self.past.wants_unpublished
+    }
+
+    /// The sampled rows that the range must have, unless somebody has deleted them.
+    pub fn sampled_rows_in_range(&self) -> impl Iterator<Item = &SampledRow> {
+        let rows = self.past.run.sampled_rows.iter();
+        rows.filter(|row| {
+            self.times.since.is_some() && self.times.contains(row.time_us) && row.time_us >= self.cleaned_until_us
+        })
     }
 
     /// Whether the range overlaps the time of an outbox's rows. False for all kept rows, which have no range.

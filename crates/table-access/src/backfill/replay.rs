@@ -113,7 +113,8 @@ pub(crate) async fn build_wanted_rows_condition(
         future,
         ahead_of_clock,
         spent,
-        is_purged: may_have_purged_wanted_rows(replay, connection, table, fields, &earlier).await?,
+        is_purged: may_have_purged_wanted_rows(replay, connection, table, fields, &earlier).await?
+            || lacks_sampled_row(replay, connection, table, fields).await?,
         has_fewer_rows_than_backfill_sent: before_start > 0
             && marked_backfill_condition(replay, fields).is_none()
             && has_fewer_rows_than_backfill_sent(replay, connection, table, time).await?,
@@ -245,6 +246,48 @@ async fn may_have_purged_wanted_rows(
         table.time_condition(&as_utc, up_to(oldest))
     );
     Ok(connection.count_rows_up_to(table, &published, 1).await? == 0)
+}
+
+/// Finds a purge that has spared some old rows, such as those that it took for failed.
+async fn lacks_sampled_row(
+    replay: &RowReplay,
+    connection: &mut TableConnection,
+    table: &TableDescription,
+    fields: &TableFields<'_>,
+) -> Result<bool, SourceError> {
+    let Ok(time) = table.time_column(fields.time_column, fields.time_form.clone(), "") else {
+        return Ok(false);
+    };
+    // `time_zone` may have been set after the row was read.
+    let as_utc = TimeColumn {
+        form: TimeFormat::default(),
+        ..time
+    };
+    let sampled = Vec::from_iter(
+        replay
+            .sampled_rows_in_range()
+            .filter(|row| table.matches_name_in_log(&row.table)),
+    );
+    for row in sampled {
+        let condition = match row.key.zip(integer_key_column(&table.table)) {
+            Some((key, at)) => format!("{} = {key}", table.columns[at].quoted),
+            None => {
+                let [since, until] =
+                    [0, 1].map(|more| Timestamp::from_microsecond(row.time_us + more).unwrap_or_default());
+                let range = TimeRange {
+                    since: Some(since),
+                    until,
+                };
+                [&time, &as_utc]
+                    .map(|time| table.time_condition(time, range))
+                    .join(" OR ")
+            }
+        };
+        if connection.count_rows_up_to(table, &condition, 1).await? == 0 {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 /// The SQL condition for the rows from before the table's selection that the pipeline did not publish.
