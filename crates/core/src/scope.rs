@@ -65,8 +65,8 @@ impl Scope {
 
     pub fn selects_table(&self, case: NameCase, schema: &str, name: &str) -> bool {
         let matches = |pattern: &str, text: &str| match case {
-            NameCase::Sensitive => is_superset_pattern(pattern, text),
-            NameCase::Insensitive => is_superset_pattern(&pattern.to_lowercase(), &text.to_lowercase()),
+            NameCase::Sensitive => pattern_matches_name(pattern, text),
+            NameCase::Insensitive => pattern_matches_name(&pattern.to_lowercase(), &text.to_lowercase()),
         };
         self.table_patterns()
             .any(|pattern| matches(pattern.0, schema) && matches(pattern.1, name))
@@ -114,6 +114,12 @@ fn split_schema_and_table(pattern: &str) -> (&str, &str) {
 
 fn is_multi_char_wildcard(character: char) -> bool {
     matches!(character, '*' | '%')
+}
+
+/// Whether the pattern matches a name, in which `*` and `%` are ordinary characters.
+pub fn pattern_matches_name(pattern: &str, name: &str) -> bool {
+    // Only a wildcard can match those characters, and the same holds for `?`.
+    is_superset_pattern(pattern, &name.replace(is_multi_char_wildcard, "?"))
 }
 
 /// Whether `wide` matches every text that `narrow` matches. A few rare pairs, such as `?*` and `*?`, give `false` although
@@ -182,6 +188,17 @@ mod tests {
             &["*.outbox", "shop.outbox_?", "a.b"],
         ] {
             assert_eq!(saved.difference(&outboxes(wider)), Scope::default(), "{wider:?}");
+        }
+    }
+
+    #[test]
+    fn a_wildcard_in_the_name_of_a_table_is_an_ordinary_character() {
+        for name in ["out%box", "out*box", "out?box"] {
+            let selects = |pattern| outboxes(&[pattern]).selects_table(NameCase::Sensitive, "shop", name);
+            assert!(
+                selects("shop.out?box") && selects("out*") && !selects("outbox") && !selects("out??box"),
+                "{name}"
+            );
         }
     }
 

@@ -11,7 +11,7 @@ use tailpost_core::event::{Change, ChangeEvent};
 use tailpost_core::position::{Checkpoint, FirstRun, RowIdentity, SelectionHistory};
 use tailpost_core::receipt::DeliveryReceipt;
 use tailpost_core::row::Table;
-use tailpost_core::scope::{Scope, is_superset_pattern};
+use tailpost_core::scope::{Scope, pattern_matches_name};
 
 use crate::TimeRange;
 
@@ -223,7 +223,10 @@ impl PublishedRange {
             let added_us = match table {
                 Some(table) => self.past.table_added_at_us(table),
                 None => self.past.first_selected_at_us(|scope| {
-                    scope.prefixes.iter().any(|pattern| is_superset_pattern(pattern, &name))
+                    scope
+                        .prefixes
+                        .iter()
+                        .any(|pattern| pattern_matches_name(pattern, &name))
                 }),
             };
             // The new file also applied to the log that the pipeline had not read yet.
