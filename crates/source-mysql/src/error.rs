@@ -243,12 +243,12 @@ pub enum MysqlError {
         transaction: String,
     },
     #[error(
-        "key column `{column}` of `{table}` at {place} is not in the database any more as it was when the row was \
+        "column `{column}` of `{table}` at {place} is not in the database any more as it was when the row was \
          written, or the DSN's user may not see the column. The binlog does not say whether its {bytes} bytes are a \
-         UUID, INET4, INET6 or BINARY value, so the format of the record's key could change"
+         UUID, INET4, INET6 or BINARY value, so their format in the record could change"
     )]
     #[remedy("{}", self.remedies())]
-    KeyForm {
+    UnknownValueForm {
         table: String,
         column: String,
         bytes: u16,
@@ -385,8 +385,8 @@ impl DatabaseError for MysqlError {
             | Self::RowIncomplete { .. }
             | Self::Upsert { .. }
             | Self::PartialUpdate { .. }
-            | Self::KeyForm { .. }
             | Self::LateUpdate { .. }
+            | Self::UnknownValueForm { .. }
             | Self::XaTooLarge { .. }
             | Self::Incident { .. }
             | Self::Fragments { .. }
@@ -489,13 +489,13 @@ impl DatabaseError for MysqlError {
                     "then start once with --accept-gap, which skips all such updates that are in the binlog at that \
                      time",
                 ),
-            Self::KeyForm { .. } => remedies
+            Self::UnknownValueForm { .. } => remedies
                 .with_advice(
                     "GRANT SELECT on the table, if that privilege is missing. Otherwise restore the column's old \
                      name and type until tailpost has read up to the ALTER TABLE",
                 )
                 .with_accept_gap(
-                    "or start once with --accept-gap, which publishes such keys as bytes (`\\x…`) for all rows that \
+                    "or start once with --accept-gap, which publishes such values as bytes (`\\x…`) for all rows that \
                      are in the binlog at that time",
                 ),
             Self::OtherLog { .. } => remedies

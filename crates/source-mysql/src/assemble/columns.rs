@@ -285,7 +285,7 @@ impl BinlogAssembler {
     /// each table description in the binlog.
     ///
     /// # Errors
-    /// Fails if such a column is part of a record's key, whose format must not change silently.
+    /// Fails for a captured table, whose values must not change their format silently.
     fn warn_or_fail_on_guessed_columns(
         &self,
         selection: SelectedAs,
@@ -294,9 +294,8 @@ impl BinlogAssembler {
     ) -> Result<(), MysqlError> {
         for column in columns {
             // An outbox needs no error: 16 bytes used as its id or key give the same text as a UUID.
-            let is_key = column.key && selection == SelectedAs::Table;
-            if is_key && !self.may_skip_unreadable_changes() {
-                return Err(MysqlError::KeyForm {
+            if selection == SelectedAs::Table && !self.may_skip_unreadable_changes() {
+                return Err(MysqlError::UnknownValueForm {
                     table: table.to_string(),
                     column: column.name.clone(),
                     bytes: column.bytes,
@@ -332,7 +331,7 @@ impl BinlogAssembler {
     /// Warns about columns whose type changed, so that their values are published in another format from now on.
     ///
     /// # Errors
-    /// Fails if such a column is part of a record's key, like [`Self::warn_or_fail_on_guessed_columns`].
+    /// Fails if such a column is part of a record's key, whose format must not change silently.
     fn warn_or_fail_on_retyped_columns(
         &self,
         selection: SelectedAs,

@@ -379,7 +379,7 @@ const SECOND: &str = "123e4567-e89b-12d3-a456-426655440001";
 /// The row is read after the table was altered.
 #[test]
 #[ignore = "make test-all"]
-fn a_dropped_column_arrives_as_bytes_with_a_warning() {
+fn a_retyped_column_halts_and_arrives_as_bytes_once_the_gap_is_accepted() {
     let bed = bed(Db::Mariadb);
     run(
         &bed,
@@ -391,7 +391,9 @@ fn a_dropped_column_arrives_as_bytes_with_a_warning() {
         ),
     );
     let mut relay = bed.relay(&only("t"));
-    catch_up(&mut relay);
+    let line = relay.fails();
+    assert!(line.contains("column `a`") && line.contains("--accept-gap"), "{line}");
+    relay.run_once_with(&["--accept-gap"]);
     let mut reader = bed.reader(&["events"]);
     let records = reader.exactly(2);
     assert_eq!(
