@@ -200,6 +200,27 @@ fn the_application_is_not_harmed_in_a_minute_of_load(db: Db) {
     work_beside_the_marks(db, 120_000);
 }
 
+over_each!(deletes_through_an_index_that_ends_with_the_status_meet_no_deadlock: #[ignore] mysql, #[ignore] mariadb);
+fn deletes_through_an_index_that_ends_with_the_status_meet_no_deadlock(db: Db) {
+    let bed = bed(db);
+    let mut app = bed.app();
+    app.run("CREATE INDEX of_aggregate ON events (aggregate_id, status)");
+    let mut relay = kept_rows::relay(&bed, "", MARKS);
+    relay.start_ready();
+    let mut random = StdRng::seed_from_u64(1);
+    for round in 0..10 {
+        kept_rows::insert(&mut app, round * 1000..(round + 1) * 1000);
+        let deadline = Instant::now() + DEADLINE;
+        while count_with(&bed, "NEW") > 0 {
+            assert!(Instant::now() < deadline, "the rows get no marks");
+            for _ in 0..20 {
+                let key = random.random_range(0..1000);
+                app.run(&format!("DELETE FROM events WHERE aggregate_id = '{key}'"));
+            }
+        }
+    }
+}
+
 /// Writes 2,000 rows a second. Meanwhile the application cancels and purges rows through an index, at its server's default
 /// isolation level, and the relay is killed and frozen.
 fn work_beside_the_marks(db: Db, rows: u64) {

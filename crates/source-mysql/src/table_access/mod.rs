@@ -332,7 +332,7 @@ impl SqlConnection for MysqlTableConnection {
         writes: &[RowWrite],
         zone: Offset,
     ) -> Result<WriteOutcome, SourceError> {
-        Ok(self.write_and_commit(table, writes, zone).await?)
+        self.write_and_commit(table, writes, zone).await
     }
 
     async fn rehearse_updates(&mut self, updates: &[(&TableDescription, RowWrite)]) -> Result<(), SourceError> {

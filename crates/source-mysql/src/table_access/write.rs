@@ -4,11 +4,16 @@
 //! which is the application's. MariaDB is told never to wait. MySQL cannot be, so each statement first takes its locks, and
 //! leaves out the rows for which it does not get them all.
 
+use std::collections::VecDeque;
+
 use jiff::tz::Offset;
 use tailpost_clients::mysql::writer::{MysqlParameter, MysqlWriter};
 use tailpost_clients::mysql::{ER_LOCK_WAIT_TIMEOUT, MysqlClientError};
-use tailpost_source::SqlDialect;
-use tailpost_table_access::{HIDDEN_MESSAGE, RowWrite, SqlValue, TableDescription, WriteOutcome, zone_literal};
+use tailpost_core::row::CellValue;
+use tailpost_source::{SourceError, SqlDialect, TableError};
+use tailpost_table_access::{
+    HIDDEN_MESSAGE, QueryRow, RowWrite, SqlValue, TableDescription, WriteOutcome, zone_literal,
+};
 
 use super::{MysqlTableConnection, SETTINGS};
 use crate::connection::server::{Flavor, parse_first_row_cell, quote_literal};
@@ -90,18 +95,40 @@ fn free_rows_sql(table: &TableDescription, condition: &str, indexes: &[Secondary
     )
 }
 
-/// The new entries of an index are inserted in its own order. So they never go into a gap that was locked by a scan which
-/// waits for an earlier one.
-fn order_of_new_entries(table: &TableDescription, update: &RowWrite, indexes: &[SecondaryIndex]) -> Vec<String> {
-    let is_set = |column: &String| update.values.iter().any(|(at, _)| table.columns[*at].quoted == *column);
-    let index = indexes.iter().find(|index| index.columns.iter().any(is_set));
-    Vec::from_iter(
-        index
-            .iter()
-            .flat_map(|index| &index.columns)
-            .filter(|column| !is_set(column))
-            .cloned(),
-    )
+/// How a mark moves the entries of an index.
+#[derive(Default)]
+struct MovedEntries {
+    /// The index's other columns. The new entries are inserted in their order, so they never go into a gap that was locked
+    /// by a scan which waits for an earlier one.
+    order: Vec<String>,
+    /// How many of them come before the first marked column.
+    leading: usize,
+}
+
+impl MovedEntries {
+    /// `None` if no index has a marked column.
+    fn find(table: &TableDescription, update: &RowWrite, indexes: &[SecondaryIndex]) -> Option<Self> {
+        let is_set = |column: &String| update.values.iter().any(|(at, _)| table.columns[*at].quoted == *column);
+        indexes.iter().find_map(|index| {
+            Some(Self {
+                leading: index.columns.iter().position(is_set)?,
+                order: index.columns.iter().filter(|column| !is_set(column)).cloned().collect(),
+            })
+        })
+    }
+}
+
+/// The texts of each row's key, with the rank of its leading columns in an index.
+type RankedKeys = VecDeque<(Vec<String>, u64)>;
+
+fn parse_ranked_keys(table: &TableDescription, listed: Vec<QueryRow>) -> Result<RankedKeys, TableError> {
+    let mut row = vec![CellValue::Null; table.columns.len()];
+    let keys = listed.into_iter().map(|mut cells| {
+        let rank = table.parse_number(cells.pop().flatten())?;
+        table.fill_row(&mut row, &table.key, cells)?;
+        Ok((table.key_texts(&table.key, &row)?, rank))
+    });
+    keys.collect()
 }
 
 fn set_zone_sql(zone: Offset) -> String {
@@ -164,7 +191,7 @@ impl MysqlTableConnection {
                 table,
                 &update.condition,
                 indexes,
-                &order_of_new_entries(table, update, indexes)
+                &MovedEntries::find(table, update, indexes).unwrap_or_default().order
             ),
             update.assignments_sql(table, |_| "?".to_owned())
         );
@@ -178,6 +205,74 @@ impl MysqlTableConnection {
             self.writer = Some((writer, zone));
         }
         Ok(updated?)
+    }
+
+    /// The [`RankedKeys`] of the rows that nobody has locked, in the index's order.
+    async fn list_free_keys(
+        &mut self,
+        table: &TableDescription,
+        update: &RowWrite,
+        moved: &MovedEntries,
+    ) -> Result<Vec<QueryRow>, MysqlError> {
+        let rank = match &moved.order[..moved.leading] {
+            [] => "1".to_owned(),
+            leading => format!("DENSE_RANK() OVER (ORDER BY {})", leading.join(", ")),
+        };
+        let order = [moved.order.clone(), vec![table.column_list_sql(&table.key)]].concat();
+        let statement = format!(
+            "{} FORCE INDEX (PRIMARY) WHERE {} ORDER BY {} FOR UPDATE SKIP LOCKED",
+            table.select_sql(&table.key, &[&rank]),
+            update.condition,
+            order.join(", ")
+        );
+        let mut listed = Vec::new();
+        self.client
+            .for_each_row(MARK, &statement, &mut |cells| listed.push(cells))
+            .await?;
+        Ok(listed)
+    }
+
+    /// Marks rows whose index entries move. The insert of an entry cannot skip a locked gap, and a session that waits for
+    /// an entry locks the gap before it. So the rows are split into statements that rarely need such a gap.
+    async fn update_in_parts(
+        &mut self,
+        table: &TableDescription,
+        update: &RowWrite,
+        (indexes, moved): (&[SecondaryIndex], &MovedEntries),
+        mut keys: RankedKeys,
+        zone: Offset,
+    ) -> Result<u64, MysqlError> {
+        let part = |keys: &mut dyn Iterator<Item = &(Vec<String>, u64)>| RowWrite {
+            values: update.values.clone(),
+            condition: format!(
+                "({}) AND ({})",
+                table.key_in_condition(&table.key, keys.map(|(key, _)| key)),
+                update.condition
+            ),
+        };
+        let mut count = 0;
+        // A scan of the waiting rows locks the gaps at both ends of the marked rows, and only the outermost rows can go
+        // there. InnoDB ends the smaller transaction, so those rows go first and alone.
+        for take_outermost in [VecDeque::pop_front, VecDeque::pop_back]
+            .into_iter()
+            .filter(|_| moved.leading == 0)
+        {
+            let before = count;
+            while count == before
+                && let Some(key) = take_outermost(&mut keys)
+            {
+                let alone = part(&mut std::iter::once(&key));
+                count += self.update_free_rows(table, &alone, indexes, zone).await?;
+            }
+        }
+        // With leading columns, a new entry lies next to the old entry of its neighbour. So no statement has both.
+        for parity in [0, 1] {
+            if keys.iter().any(|(_, rank)| rank % 2 == parity) {
+                let alternate = part(&mut keys.iter().filter(|(_, rank)| rank % 2 == parity));
+                count += self.update_free_rows(table, &alternate, indexes, zone).await?;
+            }
+        }
+        Ok(count)
     }
 
     async fn run_delete(&mut self, statement: &str, zone: Offset) -> Result<u64, MysqlError> {
@@ -200,19 +295,27 @@ impl MysqlTableConnection {
         table: &TableDescription,
         writes: &[RowWrite],
         zone: Offset,
-    ) -> Result<WriteOutcome, MysqlError> {
+    ) -> Result<WriteOutcome, SourceError> {
         let (indexes, mut rows) = (self.list_indexes_to_lock(table).await?, 0);
         for write in writes {
             let written = if write.values.is_empty() {
                 let free = free_rows_sql(table, &write.condition, &indexes, &[]);
                 self.run_delete(&format!("DELETE {} FROM {free}", table.quoted), zone)
                     .await
+            } else if let Some(moved) = MovedEntries::find(table, write, &indexes) {
+                match self.list_free_keys(table, write, &moved).await {
+                    Ok(listed) => {
+                        let keys = parse_ranked_keys(table, listed)?;
+                        self.update_in_parts(table, write, (&indexes, &moved), keys, zone).await
+                    }
+                    Err(error) => Err(error),
+                }
             } else {
                 self.update_free_rows(table, write, &indexes, zone).await
             };
             match written {
                 Ok(count) => rows += count,
-                Err(error) => return classify_failure(error),
+                Err(error) => return Ok(classify_failure(error)?),
             }
         }
         Ok(WriteOutcome::Rows(rows))

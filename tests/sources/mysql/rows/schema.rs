@@ -373,6 +373,20 @@ fn uuid_ids_and_keys_keep_their_format_after_the_table_is_dropped() {
     assert_eq!(records[0].header("df-event-type"), Some("01000000"));
 }
 
+#[test]
+fn an_outbox_whose_uuid_column_was_retyped_keeps_its_keys_and_does_not_halt() {
+    let bed = bed(Db::Mariadb);
+    run(
+        &bed,
+        &format!(
+            "CREATE TABLE t_outbox (id INT PRIMARY KEY, aggregate_id UUID, payload TEXT);
+             INSERT INTO t_outbox VALUES (1, '{FIRST}', 'x');
+             ALTER TABLE t_outbox MODIFY aggregate_id CHAR(36)"
+        ),
+    );
+    assert_eq!(keys(&relayed(&bed, OUTBOXES, 1)), [Some(FIRST)]);
+}
+
 const FIRST: &str = "123e4567-e89b-12d3-a456-426655440000";
 const SECOND: &str = "123e4567-e89b-12d3-a456-426655440001";
 
