@@ -99,7 +99,7 @@ fn the_remedies_for_mariadb_on_rds_name_parameter_group_and_retention() {
     relay.start_ready();
     assert!(relay.wait_alert("binlog").contains("as soon as it can"));
     relay.stop();
-    let made = tailpost(["init", &bed.url, "--new-outbox", "--to", "stdout"]);
+    let made = tailpost(["init", &bed.database.mysql.url, "--new-outbox", "--to", "stdout"]);
     assert!(made.stderr.contains("rds_set_configuration"), "{made:?}");
     for (hours, line) in [
         ("NULL", "warn  binlog retention hours: not set"),

@@ -35,7 +35,7 @@ fn a_message_without_its_key_field_is_reported_once() {
     let mut relay = bed.relay(ANY_OUTBOX);
     relay.start_ready();
     for count in 1..=2 {
-        bed.app().emit("outbox", r#"{"aggregateId": 42, "payload": 1}"#);
+        bed.app().emit("outbox", r#"{"order_id": 42, "payload": 1}"#);
         relay.wait_published(count);
     }
     relay.stop();

@@ -278,7 +278,11 @@ fn a_start_that_waits_for_its_first_slot_alerts_and_then_sends_the_rows_of_that_
 #[test]
 fn a_first_start_for_messages_alerts_until_it_can_log_in() {
     let bed = TestBed::new();
-    let limit_connections = |count: i32| bed.run(&format!("ALTER DATABASE {} CONNECTION LIMIT {count}", bed.name));
+    let mut owner = bed.app();
+    let mut limit_connections = |count: i32| {
+        let statement = format!("ALTER DATABASE {} CONNECTION LIMIT {count}", bed.name);
+        owner.batch_execute(&statement).unwrap();
+    };
     let mut relay = bed.relay(OUTBOX);
     limit_connections(0);
     relay.start();

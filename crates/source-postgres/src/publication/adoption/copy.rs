@@ -39,12 +39,12 @@ pub(super) async fn query_earlier_writes(
 }
 
 /// Begins the transaction that copies a table. Returns `None` if the table was dropped. With `first_xid`, the rows of
-/// earlier transactions are left out.
+/// earlier transactions are left out. `earlier_writes` is `None` if an earlier connection has added the table.
 pub(super) async fn begin_table_copy(
     control: &ControlConnection,
     relation: u32,
     first_xid: Option<u32>,
-    earlier_writes: EarlierWrites,
+    earlier_writes: Option<EarlierWrites>,
 ) -> Result<Option<TableCopy>, PostgresError> {
     let table = loop {
         let Some(table) = query_table_name(control, relation).await? else {
@@ -91,6 +91,14 @@ pub(super) async fn begin_table_copy(
         texts.join(", ")
     );
     let snapshot = query_snapshot(control).await?;
+    let earlier_writes = match earlier_writes {
+        Some(known) => known,
+        // By now the statistics also count the deletes of rows that the log has.
+        None => EarlierWrites {
+            has_counted_deletes: false,
+            ..query_earlier_writes(control, relation).await?
+        },
+    };
     let is_empty = format!("SELECT NOT EXISTS (SELECT FROM {table})");
     let lacks_deleted_rows = earlier_writes.has_counted_deletes
         || earlier_writes.has_pages && first_cell(&control.query_rows(ACTION, &is_empty, &[]).await?, ACTION)?;

@@ -13,7 +13,6 @@
 pub(crate) mod copy;
 
 use std::collections::HashMap;
-use std::collections::hash_map::Entry;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -136,7 +135,7 @@ impl TableAdopter<'_> {
             for table in coverage.addable_tables() {
                 waits.remove(&table.oid);
                 if let Err(error) = self
-                    .add_table_to_publication(&control, &mut journal, &coverage, table)
+                    .add_table_to_publication(&control, &mut journal, &coverage, table, &mut earlier_writes)
                     .await
                 {
                     control
@@ -155,10 +154,6 @@ impl TableAdopter<'_> {
                 }
             }
             for table in journal.pending.clone() {
-                // Later writes are in the log, so only the first look counts.
-                if let Entry::Vacant(unknown) = earlier_writes.entry(table.oid) {
-                    unknown.insert(copy::query_earlier_writes(&control, table.oid).await?);
-                }
                 let open = query_writer_xids(&control, &[table.oid], false).await?;
                 let wait = waits.entry(table.oid).or_insert_with(|| OpenWriteTransactions {
                     xids: open.clone(),
@@ -166,7 +161,7 @@ impl TableAdopter<'_> {
                 });
                 wait.xids.retain(|xid| open.contains(xid));
                 if wait.xids.is_empty() {
-                    self.finish_adding_table(&control, &mut journal, &table, earlier_writes[&table.oid])
+                    self.finish_adding_table(&control, &mut journal, &table, earlier_writes.remove(&table.oid))
                         .await?;
                 } else if wait.since.elapsed() >= LONG_WAIT_THRESHOLD {
                     obstacles.push(
@@ -225,6 +220,7 @@ impl TableAdopter<'_> {
         journal: &mut AdoptionJournal,
         coverage: &PublicationCoverage<'_>,
         table: &TableFacts,
+        earlier_writes: &mut HashMap<u32, copy::EarlierWrites>,
     ) -> Result<(), PostgresError> {
         const ACTION: &str = "add the table to the publication";
         let pending = PendingTable {
@@ -243,6 +239,7 @@ impl TableAdopter<'_> {
         if first_cell::<u32>(&control.query_rows(ACTION, sql, &[&table.name.quoted()]).await?, ACTION)? != table.oid {
             return control.execute(ACTION, "ROLLBACK").await;
         }
+        earlier_writes.insert(table.oid, copy::query_earlier_writes(control, table.oid).await?);
         let is_child = pending.selected_as != table.name;
         let next = self
             .record_add_table_step(control, journal, &pending, AdoptionStep::Added { is_child })
@@ -267,7 +264,7 @@ impl TableAdopter<'_> {
         control: &ControlConnection,
         journal: &mut AdoptionJournal,
         table: &PendingTable,
-        earlier_writes: copy::EarlierWrites,
+        earlier_writes: Option<copy::EarlierWrites>,
     ) -> Result<(), PostgresError> {
         const ACTION: &str = "finish adding a table to the publication";
         invalidate_publication_cache(control, self.publication()).await?;
