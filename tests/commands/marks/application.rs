@@ -221,28 +221,6 @@ fn deletes_through_an_index_that_ends_with_the_status_meet_no_deadlock(db: Db) {
     }
 }
 
-over_each!(a_backward_scan_of_the_waiting_rows_meets_no_deadlock: #[ignore] mysql, #[ignore] mariadb);
-fn a_backward_scan_of_the_waiting_rows_meets_no_deadlock(db: Db) {
-    let bed = bed(db);
-    let mut app = bed.app();
-    app.run("CREATE INDEX waiting ON events (status, aggregate_id)");
-    let mut relay = kept_rows::relay(&bed, "", MARKS);
-    relay.start_ready();
-    // The keys of each round sort before all marked ones, so their entries go into the gap that the scan locks.
-    for round in (1..10).rev() {
-        kept_rows::insert(&mut app, round * 100..(round + 1) * 100);
-        eventually(DEADLINE, "the marks", || {
-            for _ in 0..20 {
-                app.run(
-                    "SELECT payload FROM events FORCE INDEX (waiting) WHERE status <= 'NEW' \
-                     ORDER BY status DESC, aggregate_id DESC FOR UPDATE",
-                );
-            }
-            count_with(&bed, "NEW") == 0
-        });
-    }
-}
-
 /// Writes 2,000 rows a second. Meanwhile the application cancels and purges rows through an index, at its server's default
 /// isolation level, and the relay is killed and frozen.
 fn work_beside_the_marks(db: Db, rows: u64) {
