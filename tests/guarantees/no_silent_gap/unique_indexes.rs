@@ -92,7 +92,11 @@ fn any_other_index_without_the_events_id_is_named_and_stops_nothing(db: Db) {
 
 over_each!(an_upsert_that_replaces_a_payload_halts_and_other_updates_do_not: mysql, mariadb);
 fn an_upsert_that_replaces_a_payload_halts_and_other_updates_do_not(db: Db) {
-    let bed = bed_with(db, "CREATE UNIQUE INDEX coalesces ON outbox (aggregate_id, event_type)");
+    let bed = bed_with(
+        db,
+        "ALTER TABLE outbox ADD schema_version int DEFAULT 1; \
+         CREATE UNIQUE INDEX coalesces ON outbox (aggregate_id, event_type, schema_version)",
+    );
     let upsert = |key: &str, payload: &str| {
         bed.app().run(&format!(
             "INSERT INTO outbox (aggregate_id, event_type, payload) VALUES ('{key}', 'Priced', '{payload}') \
@@ -118,6 +122,13 @@ fn an_upsert_that_replaces_a_payload_halts_and_other_updates_do_not(db: Db) {
     assert_eq!(bed.values(3), ["1", "2", "3"]);
     relay.run_once_with(&["--accept-gap"]);
     assert_eq!(bed.values(4), ["1", "2", "3", "5"]);
+
+    bed.app().run(
+        "BEGIN; INSERT INTO outbox (aggregate_id, event_type, payload) VALUES ('e', 'Priced', '6'), ('e', 'Priced', '7') \
+         ON DUPLICATE KEY UPDATE payload = '7'; COMMIT",
+    );
+    relay.start();
+    relay.wait_halted(&[INDEX, "replaced the payload"]);
 }
 
 over_each!(an_update_changes_its_event_only_in_the_inserting_transaction: mysql, mariadb);

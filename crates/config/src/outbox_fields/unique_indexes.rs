@@ -35,17 +35,27 @@ impl UniqueIndex {
         words.any(|word| word.eq_ignore_ascii_case(column)) && !is_of_sent_rows
     }
 
-    /// Whether the index holds only for a status such as `processing`, or has a value that each event has anew.
+    /// Whether the index holds only for a status such as `processing`, or has a value that each event has anew. Only whole
+    /// names count, because many events have the same `schema_version`.
     fn spares_new_events(&self) -> bool {
+        const NUMBERS: &str = "version aggregateversion entityversion streamversion sequence sequenceno sequencenumber \
+            aggregatesequence idempotencykey";
+        let is_number = |column: &String| NUMBERS.split(' ').any(|name| name == lowercase_alphanumerics(column));
+        self.is_of_claimed_rows() || self.columns.iter().any(is_number)
+    }
+
+    /// Whether a column's name leaves it open that each event has a new value there.
+    fn may_spare_new_events(&self) -> bool {
+        (self.columns.iter()).any(|column| name_contains_any_part(column, "version sequence idempot"))
+    }
+
+    fn is_of_claimed_rows(&self) -> bool {
         const CLAIMED: &str = "processing progress sending publishing claim lock running flight";
         let mut literals = self.expressions.split('\'').skip(1).step_by(2).peekable();
         let is_negated = ["<>", "!=", " not ", "(not "]
             .iter()
             .any(|sign| self.expressions.to_lowercase().contains(sign));
-        let is_of_other_status =
-            !is_negated && literals.peek().is_some() && literals.all(|word| name_contains_any_part(word, CLAIMED));
-        is_of_other_status
-            || (self.columns.iter()).any(|column| name_contains_any_part(column, "version sequence idempot"))
+        !is_negated && literals.peek().is_some() && literals.all(|word| name_contains_any_part(word, CLAIMED))
     }
 
     /// Whether the index holds only while this column shows a waiting row.
@@ -90,7 +100,8 @@ impl OutboxFields {
         };
         let judge = |index: &UniqueIndex| {
             let UniqueIndex { name, drop_sql, .. } = index;
-            match table.columns.iter().find(|column| is_of_poller(index, column)) {
+            let mark = table.columns.iter().find(|column| is_of_poller(index, column));
+            match mark.filter(|_| !index.may_spare_new_events()) {
                 Some(column) => table.build_column_problem(
                     Severity::RefusesStart,
                     diagnosis!(

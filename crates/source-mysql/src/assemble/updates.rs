@@ -134,8 +134,10 @@ impl BinlogAssembler {
             let RowPair { before, after } = match row {
                 Ok(row) => row,
                 // The binlog has only the changed parts of a JSON document, which may be that of an event.
-                Err(source @ RowError::Difference { .. }) if has_events && may_halt => {
-                    return Err(self.unreadable_row_error(group, &table.name, source));
+                Err(ref source @ RowError::Difference { ref column, .. })
+                    if has_events && may_halt && fields.column_holds_event_data(described, column) =>
+                {
+                    return Err(self.unreadable_row_error(group, &table.name, source.clone()));
                 }
                 Err(_) => break,
             };
@@ -147,9 +149,12 @@ impl BinlogAssembler {
                 before,
                 after,
             };
+            let is_empty = |cell: &CellValue| cell.bytes().is_none_or(|cell| EMPTY_PAYLOADS.contains(&&**cell));
+            let had_payload = payload.is_some_and(|at| !update.before.values.get(at).is_none_or(is_empty));
             let payload = payload.and_then(|at| update.new_value(at));
-            let is_purge = payload.is_some_and(|new| new.bytes().is_none_or(|new| EMPTY_PAYLOADS.contains(&&**new)));
-            if is_purge || has_events && self.held.apply_update(&update) {
+            // A second upsert in one transaction must not replace the first one's event.
+            let may_be_upsert = risky_index.is_some() && had_payload && payload.is_some();
+            if payload.is_some_and(is_empty) || has_events && !may_be_upsert && self.held.apply_update(&update) {
                 continue;
             }
             let changes_event = |(at, is_data): (usize, &bool)| *is_data && update.new_value(at).is_some();
