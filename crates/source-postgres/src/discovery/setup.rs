@@ -275,7 +275,7 @@ BEGIN
       RETURN;
     END IF;
     EXECUTE format('REVOKE EXECUTE ON FUNCTION %s FROM PUBLIC', form);
-    EXECUTE format('GRANT EXECUTE ON FUNCTION %s TO %I, %s', form,{BREAK}{},
+    EXECUTE format('GRANT EXECUTE ON FUNCTION %s TO pg_database_owner, %I, %s', form,{BREAK}{},
       (SELECT proowner::regrole FROM pg_proc WHERE oid = 'outbox.emit'::regproc));
   END LOOP;
 END",
