@@ -79,6 +79,21 @@ fn only_reused_numbers_get_a_suffix_and_a_replay_gives_the_same_ids(db: Db) {
     }
 }
 
+over_each!(a_logged_truncate_shows_a_restart_at_a_number_that_was_never_read: mysql, #[ignore] mariadb);
+fn a_logged_truncate_shows_a_restart_at_a_number_that_was_never_read(db: Db) {
+    let (bed, pipeline) = bed_with_counter(db);
+    let mut relay = bed.relay(&pipeline);
+    bed.app().run("ALTER TABLE outbox AUTO_INCREMENT = 50");
+    relay.run_once();
+    write(&bed, [1]);
+    bed.app().run("TRUNCATE outbox");
+    relay.run_once();
+    write(&bed, [2]);
+    relay.run_once();
+    let sent = events(&bed, "events", 2);
+    assert!(sent[0].0 == "50" && sent[1].0.starts_with("1-"), "{sent:?}");
+}
+
 #[test]
 fn an_id_that_must_stay_a_number_halts_only_if_it_is_reused() {
     let (bed, pipeline) = bed_with_counter(Db::Postgres);

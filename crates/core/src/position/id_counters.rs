@@ -27,6 +27,9 @@ pub struct IdCounter {
     /// The highest value that was seen in the time column during this generation.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub newest_us: Option<i64>,
+    /// Whether the log has shown a TRUNCATE, and no new row since.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_emptied: bool,
     /// The highest number of all generations.
     pub highest: i64,
     /// The commit time of the first row that was read, and that of the last.
@@ -44,6 +47,8 @@ pub struct IdGeneration {
     pub label: i64,
     /// The order of that row's transaction in the log. It is the same on a primary and its replicas.
     pub order: i64,
+    /// Its lowest number. A stored row with a lower number has survived the restart.
+    pub lowest: i64,
     /// The highest number of the earlier generations. A higher number needs no suffix.
     pub reused_until: i64,
 }

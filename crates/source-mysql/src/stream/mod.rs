@@ -29,9 +29,10 @@ use tailpost_core::batch::LogBatch;
 use tailpost_core::position::{BinlogCoordinates, MysqlPosition};
 use tailpost_core::report::{Diagnosis, Failure, diagnosis, log_failure};
 use tailpost_source::channel::read_ahead::SMALL_READ;
+use tailpost_source::channel::read_rows::fold_name;
 use tailpost_source::select::ChangeSelector;
 use tailpost_source::{DatabaseError, LogChannel, SourceError, TableCoverageReport};
-use tailpost_table_access::comparison::RowComparison;
+use tailpost_table_access::comparison::{Moment, RowComparison};
 use tokio::io::AsyncReadExt;
 use tokio::sync::Notify;
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval, sleep};
@@ -337,7 +338,7 @@ impl BinlogStream {
     async fn report_moments(
         &mut self,
         mut notices: TableChangeNotices,
-        log: &LogChannel,
+        log: &mut LogChannel,
         options: &BinlogStreamOptions,
     ) {
         if let Some(statement) = notices.statement.filter(|_| self.comparison.is_active()) {
@@ -346,6 +347,10 @@ impl BinlogStream {
                 .splice(..0, self.writers.find_moments(&statement, options).await);
         }
         for moment in notices.moments {
+            if let Moment::Emptied { table, place } = &moment {
+                log.batches
+                    .note_truncate(fold_name(table, options.selector.name_case()), *place);
+            }
             self.comparison.note(moment, log);
         }
     }

@@ -1,10 +1,11 @@
 //! The way of a source's batches to the relay.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use tailpost_config::OutboxFields;
 use tailpost_core::batch::LogBatch;
-use tailpost_core::position::{Checkpoint, HighestKeys, Horizon};
+use tailpost_core::position::{Checkpoint, HighestKeys, Horizon, LogCoordinates};
 use tailpost_core::skip::SkipReason;
 use tailpost_facts::{Fact, SourceEvidence, SourceHandle};
 use tokio::sync::mpsc;
@@ -127,6 +128,11 @@ impl BatchSender {
         }
     }
 
+    /// Notes a TRUNCATE that ends at `place`, before the first batch with a later row.
+    pub fn note_truncate(&mut self, outbox: Arc<str>, place: LogCoordinates) {
+        self.id_generations.note_truncate(outbox, place);
+    }
+
     /// See `HorizonRecorder::restart_after_gap`.
     pub fn restart_horizons_after_gap(&mut self, horizon: Option<Horizon>, keys: HighestKeys) {
         if let Some(horizons) = &mut self.horizons {
@@ -221,8 +227,7 @@ impl BatchSender {
         if let Some(receipts) = &mut self.receipts {
             receipts.attach_row_fingerprints(batch);
         }
-        (self.id_generations).add_to_rows(&mut batch.events, &self.run_history.fields);
-        batch.end.history.id_counters = self.id_generations.for_checkpoint();
+        self.id_generations.add_to_batch(batch, &self.run_history.fields);
         if let Some(filter) = &mut self.replayed {
             batch.events.retain(|event| filter.should_replay(event));
         }

@@ -1,16 +1,18 @@
 //! Keeps a new event from getting an earlier event's id, after an outbox's counter was restarted. This module does no I/O.
 //!
 //! The log shows a restart by a new row with a number that was used, whatever has restarted the counter. A lower number alone
-//! shows nothing, because numbers commit out of order. That row begins a *generation*, whose ids get a suffix as far as earlier
+//! shows that only after a logged TRUNCATE, because numbers commit out of order. That row begins a *generation*, whose ids get a suffix as far as earlier
 //! generations had their numbers. The checkpoint has the state, so a redelivery and a replay give an event its first id.
 
 use std::sync::Arc;
 
 use tailpost_config::OutboxFields;
 use tailpost_config::pipeline::find_column;
+use tailpost_core::batch::LogBatch;
 use tailpost_core::event::{Change, ChangeEvent};
 use tailpost_core::position::{
-    Checkpoint, EventPosition, IdCounter, IdCounters, IdGeneration, KnownValues, RecentRow, TransactionId,
+    Checkpoint, EventPosition, IdCounter, IdCounters, IdGeneration, KnownValues, LogCoordinates, RecentRow,
+    TransactionId,
 };
 use tailpost_core::row::{CellValue, Table};
 
@@ -25,8 +27,10 @@ const MAX_GENERATIONS: usize = 32;
 /// A checkpoint must stay small. Beyond these numbers, the outboxes with the oldest rows are forgotten.
 const MAX_OUTBOXES: usize = 100;
 const MAX_RESTARTED_OUTBOXES: usize = 1000;
-/// After this time with higher numbers, a counter's first number is no late commit, also if an earlier relay has sent it.
+/// After this time with higher numbers, a counter's first numbers are no late commits, also if an earlier relay has sent them.
 const MAX_COMMIT_DELAY_US: i64 = 600_000_000;
+/// The order of a row that a query has read.
+const STORED: i64 = i64::MAX;
 
 #[derive(Debug, Default)]
 pub(super) struct IdGenerations {
@@ -36,6 +40,8 @@ pub(super) struct IdGenerations {
     judged_until: (i64, i64),
     /// The order of the last transaction that has put a row back.
     copying: Option<i64>,
+    /// The TRUNCATEs that the batches have not reached yet, in the log's order.
+    truncates: Vec<(Arc<str>, LogCoordinates)>,
     /// The table of the last row. `None` beside it if its ids are no numbers.
     last: Option<(Arc<Table>, Option<NumberedTable>)>,
 }
@@ -65,16 +71,23 @@ fn order_of(event: &ChangeEvent) -> i64 {
         EventPosition::Mysql(position) if let TransactionId::Mariadb(id) = &position.transaction.id => {
             id.sequence.cast_signed()
         }
-        EventPosition::Backfill(_) => i64::MAX,
+        EventPosition::Backfill(_) => STORED,
         _ => event.commit_time_us,
     }
 }
 
+/// The last of a counter's first numbers, which are taken for used once it has reached `reached`.
+fn end_of_first_numbers(reached: i64) -> i64 {
+    (reached / 16).clamp(1, 64)
+}
+
 fn has_used(counter: &IdCounter, row: NumberedRow) -> bool {
-    let is_long_past_first = counter.used.first().is_some_and(|(first, _)| *first > 1)
-        && row.commit_us.saturating_sub(counter.since_us) > MAX_COMMIT_DELAY_US;
+    let is_before_first = |(first, _): &(i64, i64)| row.number < *first && row.number <= end_of_first_numbers(*first);
+    let is_long_past = row.commit_us.saturating_sub(counter.since_us) > MAX_COMMIT_DELAY_US;
     let is_listed = |(first, last): &(i64, i64)| (*first..=*last).contains(&row.number);
-    counter.used.iter().rev().any(is_listed) || row.number == 1 && is_long_past_first
+    counter.used.iter().rev().any(is_listed)
+        || counter.is_emptied && row.number <= counter.highest
+        || is_long_past && counter.used.first().is_some_and(is_before_first)
 }
 
 fn add_number(used: &mut Vec<(i64, i64)>, number: i64) {
@@ -98,6 +111,7 @@ fn begin_generation(counter: &mut IdCounter, row: NumberedRow) {
     let generation = IdGeneration {
         label: last.map_or(0, |last| last.label + 1).max(row.commit_us / 1000),
         order: row.order,
+        lowest: if counter.is_emptied { i64::MIN } else { row.number },
         reused_until: counter.highest,
     };
     let forgotten = (counter.generations.len() + 1).saturating_sub(MAX_GENERATIONS);
@@ -136,14 +150,24 @@ fn judge(
     is_judged: bool,
     is_new: impl FnOnce(&IdCounter) -> bool,
 ) -> Option<i64> {
-    if !is_judged && has_used(counter, row) && is_new(counter) {
+    let is_stored = row.order == STORED;
+    let is_used = !is_judged && !is_stored && has_used(counter, row);
+    if is_used && is_new(counter) {
         begin_generation(counter, row);
+        counter.is_emptied = false;
     }
-    let mut later = counter.generations.iter().rev();
-    let is_current = !is_judged || counter.generations.last().is_none_or(|last| last.order <= row.order);
-    let generation = later.find(|generation| is_current || generation.order <= row.order);
+    counter.is_emptied &= is_judged || is_stored || is_used;
+    let has_row = |generation: &IdGeneration| match (is_stored, is_judged) {
+        (true, _) => generation.lowest <= row.number,
+        (_, true) => generation.order <= row.order,
+        _ => true,
+    };
+    let generation = counter.generations.iter().rfind(|generation| has_row(generation));
     let label = generation.and_then(|own| (row.number <= own.reused_until).then_some(own.label));
-    if is_current {
+    if counter.generations.last().is_none_or(has_row) {
+        if let Some(current) = counter.generations.last_mut() {
+            current.lowest = current.lowest.min(row.number);
+        }
         add_number(&mut counter.used, row.number);
         counter.highest = counter.highest.max(row.number);
         counter.until_us = counter.until_us.max(row.commit_us);
@@ -166,9 +190,9 @@ fn add_earlier_outboxes(counters: &mut IdCounters, checkpoint: &Checkpoint) {
             highest: Some(highest), ..
         }) = outbox.known.as_ref().filter(|_| is_counter && outbox.has_had_rows)
         {
-            // The log may still bring the rows below the highest number, but hardly the first.
+            // The log may still bring the rows below the highest number, but hardly the first ones.
             let counter = IdCounter {
-                used: vec![(1, 1)],
+                used: vec![(1, end_of_first_numbers(*highest))],
                 highest: *highest,
                 ..IdCounter::default()
             };
@@ -187,19 +211,39 @@ impl IdGenerations {
             is_pipeline.then(|| Arc::new(counters))
         };
         self.counters = self.counters.take().or_else(stored).or_else(first);
+        self.truncates.clear();
         self.judged_until = self.counters.as_ref().map_or((0, 0), |counters| counters.read_until);
     }
 
-    pub(super) fn for_checkpoint(&self) -> Option<Arc<IdCounters>> {
-        self.counters.clone().filter(|counters| !counters.outboxes.is_empty())
+    /// No batch may have rows from both sides of the TRUNCATE.
+    pub(super) fn note_truncate(&mut self, outbox: Arc<str>, place: LogCoordinates) {
+        self.truncates.push((outbox, place));
+    }
+
+    fn apply_truncates_until(&mut self, reached: LogCoordinates) {
+        for (outbox, _) in self.truncates.extract_if(.., |(_, place)| *place <= reached) {
+            let counters = self.counters.as_mut().map(Arc::make_mut);
+            if let Some(counter) = counters.and_then(|counters| counters.outboxes.get_mut(&outbox)) {
+                Arc::make_mut(counter).is_emptied = true;
+            }
+        }
     }
 
     /// Notes the outbox rows, and gives those with a reused number a table that has their generation.
-    pub(super) fn add_to_rows(&mut self, events: &mut [ChangeEvent], fields: &OutboxFields) {
+    pub(super) fn add_to_batch(&mut self, batch: &mut LogBatch, fields: &OutboxFields) {
+        if let Some(start) = batch
+            .events
+            .first()
+            .and_then(|first| first.position.transaction_coordinates())
+        {
+            self.apply_truncates_until(start);
+        }
         let table_of = |event: &ChangeEvent| outbox_row(event).map(|(table, _)| Arc::as_ptr(table));
-        for rows in events.chunk_by_mut(|one, next| table_of(one) == table_of(next)) {
+        for rows in batch.events.chunk_by_mut(|one, next| table_of(one) == table_of(next)) {
             self.add_to_rows_of_table(rows, fields);
         }
+        self.apply_truncates_until(batch.end.log_coordinates());
+        batch.end.history.id_counters = self.counters.clone().filter(|counters| !counters.outboxes.is_empty());
     }
 
     fn add_to_rows_of_table(&mut self, events: &mut [ChangeEvent], fields: &OutboxFields) -> Option<()> {
@@ -379,6 +423,21 @@ mod tests {
         for (case, number, row, follows_copy, expected) in cases {
             assert_eq!(is_copy(&counter, number, row, follows_copy), expected, "{case}");
         }
+    }
+
+    #[test]
+    fn a_stored_row_that_has_survived_a_restart_keeps_its_id() {
+        let mut counter = IdCounter::default();
+        let logged = [1, 2, 3, 4, 3].into_iter().enumerate();
+        let label = logged
+            .map(|(at, number)| judge(&mut counter, row(at, number), false, |_| true))
+            .fold(None, Option::or);
+        let stored = |number| NumberedRow {
+            order: STORED,
+            ..row(9, number)
+        };
+        let labels = [2, 3].map(|number| judge(&mut counter, stored(number), false, |_| true));
+        assert!(label.is_some() && labels == [None, label], "{labels:?}");
     }
 
     #[test]
