@@ -51,6 +51,8 @@ impl GoldenCase {
         let mut connector = json!({
             "database.hostname": "localhost",
             "database.user": "relay",
+            "key.converter": "org.apache.kafka.connect.storage.StringConverter",
+            "value.converter": "org.apache.kafka.connect.storage.StringConverter",
             "producer.override.bootstrap.servers": "localhost:9092",
             "transforms.outbox.route.topic.replacement": bed.topic("outbox.event.${routedByValue}"),
         });
