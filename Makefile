@@ -144,7 +144,7 @@ versions-test:
 
 # The binary of the last release, with the feature `failpoints`. By default, `test-rollback` builds it from the repository's history.
 RELEASED ?=
-RELEASED_COMMIT := df5e781
+RELEASED_COMMIT := ff998b1
 
 test-rollback: ## upgrade a pipeline of the last release under load, and roll it back; RELEASED=PATH skips the build
 	@tools/setup.sh rust build nextest

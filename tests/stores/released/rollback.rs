@@ -63,6 +63,21 @@ fn kafka_loses_no_event(db: Db) {
     assert_no_event_is_lost(&bed, kept_rows::relay(&bed, "", ""), "kafka", read);
 }
 
+over_each!(an_id_from_a_counter_gets_no_suffix: #[ignore] postgres, #[ignore] mysql, #[ignore] mariadb);
+fn an_id_from_a_counter_gets_no_suffix(db: Db) {
+    let bed = kept_rows::bed(db);
+    let pipeline =
+        kept_rows::pipeline(&bed, "", "").edit("raw_payload: true", "raw_payload: true, columns: {event_id: seq}");
+    assert_no_event_is_lost(&bed, bed.relay(&pipeline), "Kafka", || {
+        let records = bed.reader(&["events"]).all().to_vec();
+        let mut ids = records
+            .iter()
+            .map(|record| record.header("df-event-id").expect("an id"));
+        assert_eq!(ids.find(|id| id.parse::<u64>().is_err()), None);
+        records
+    });
+}
+
 over_each!(jetstream_loses_no_event: #[ignore] postgres, #[ignore] mysql, #[ignore] mariadb);
 fn jetstream_loses_no_event(db: Db) {
     assert_queue_loses_no_event(db, &Nats::start(""));
