@@ -59,6 +59,12 @@ impl OutboxFields {
         }
     }
 
+    /// After a reset of the database, a missing column is no lost one.
+    pub fn forget_earlier_columns(&self) {
+        let mut seen = self.rules.lock();
+        seen.tables.values_mut().for_each(|table| table.companions.clear());
+    }
+
     /// Returns the column names to save in the checkpoint, so that the next run can notice a renamed column.
     pub fn companion_columns(&self) -> Arc<CompanionColumns> {
         let mut seen = self.rules.lock();

@@ -88,6 +88,7 @@ impl DevSource {
                 let starting = stop.run_until_cancelled(Box::pin(self.start_afresh(log, options.stall_timeout)));
                 self.source = starting.await.transpose()?;
                 log.batches.last = None;
+                self.pipeline.source.outbox_fields().forget_earlier_columns();
                 continue;
             };
             let delivered = log.confirmed.clone();
