@@ -1,8 +1,8 @@
 //! Keeps a new event from getting an earlier event's id, after an outbox's counter was restarted. This module does no I/O.
 //!
-//! The log shows a restart by a new row with a number that was used, whatever has restarted the counter. A lower number alone
-//! shows that only after a logged TRUNCATE, because numbers commit out of order. That row begins a *generation*, whose ids get a suffix as far as earlier
-//! generations had their numbers. The checkpoint has the state, so a redelivery and a replay give an event its first id.
+//! A new row with a used number shows a restart. A number that is only lower shows one only after a logged TRUNCATE, because
+//! numbers commit out of order. The restart begins a *generation*. Its ids get a suffix up to the highest number of the earlier
+//! generations. The checkpoint has this state, so a redelivery and a replay give an event its first id.
 
 use std::sync::Arc;
 
@@ -42,7 +42,7 @@ pub(super) struct IdGenerations {
     copying: Option<i64>,
     /// The TRUNCATEs that the batches have not reached yet, in the log's order.
     truncates: Vec<(Arc<str>, LogCoordinates)>,
-    /// The table of the last row. `None` beside it if its ids are no numbers.
+    /// The table of the last row, and its id column. The second is `None` if the table's ids are no numbers.
     last: Option<(Arc<Table>, Option<NumberedTable>)>,
 }
 
@@ -76,7 +76,7 @@ fn order_of(event: &ChangeEvent) -> i64 {
     }
 }
 
-/// The last of a counter's first numbers, which are taken for used once it has reached `reached`.
+/// A counter that has reached this number is assumed to have used all numbers up to the result.
 fn end_of_first_numbers(reached: i64) -> i64 {
     (reached / 16).clamp(1, 64)
 }
@@ -364,7 +364,7 @@ mod tests {
     /// The numbers of one generation. Some are rolled back, and neighbours commit out of order.
     fn generation() -> impl Strategy<Value = Vec<i64>> {
         prop::collection::vec((0..10_u8, 0..4_i64), 1..80).prop_map(|rows| {
-            let committed = (1..).zip(rows).filter(|(_, (fate, _))| *fate > 0);
+            let committed = (1..).zip(rows).filter(|(_, (outcome, _))| *outcome > 0);
             let mut rows = Vec::from_iter(committed.map(|(number, (_, delay))| (number + delay, number)));
             rows.sort_unstable();
             rows.into_iter().map(|(_, number)| number).collect()

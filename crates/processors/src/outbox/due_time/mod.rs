@@ -27,7 +27,7 @@ pub(super) struct DueTimeCheck {
     due: DueFields,
     /// The name of the field with the time at which an event was written.
     created: String,
-    /// That field, if a setting reads it.
+    /// The slot of the creation time; `None` unless a setting reads that field.
     created_slot: Option<FieldSlot>,
     form: TimeFormat,
     /// The offsets in the checkpoint from which this run began; `None` before the first batch.
@@ -39,7 +39,7 @@ pub(super) struct DueTimeCheck {
 enum DueFields {
     None,
     Named(FieldSlot),
-    /// The indexes of each table's columns with such a name. If a record carries the time, then its consumers wait.
+    /// The indexes of each table's due-time columns. A column that the record carries is left out, because consumers wait.
     ByName(TableCache<Vec<usize>>),
 }
 
