@@ -50,6 +50,13 @@ pub struct Column {
     pub key: bool,
 }
 
+impl Column {
+    /// Whether the column's type says that its times are in UTC, as MySQL's `TIMESTAMP` does.
+    pub fn is_instant(&self) -> bool {
+        matches!(self.declared, DeclaredType::Scalar(SqlScalar::Instant { .. }))
+    }
+}
+
 /// The type of a column, which says how to interpret the text of its cells.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum ColumnKind {

@@ -52,6 +52,9 @@ pub struct TimeFormat {
 }
 
 impl TimeFormat {
+    /// The format of a column whose type says that its times are in UTC. No setting applies to such a column.
+    pub const UTC: Self = Self { unit: None, zone: None };
+
     /// Parses a date and time, or a count of time units since 1970, as milliseconds. Finer precision is cut off.
     ///
     /// Without a unit, the unit is chosen so that the time falls between 1973 and 5138. A count that is too small for this

@@ -1,9 +1,10 @@
 //! Copies and corrections of delivered rows are no events, and a rebuilt outbox hides no missed row.
 
 use super::{
-    Shape, assert_arrived_in_order, assert_once_halts, create_table_sql, relay_after_two_events, run_once_with,
-    with_table, write,
+    Shape, assert_arrived_in_order, assert_once_halts, comparing_often, create_table_sql, relay_after_two_events,
+    run_once_with, with_table, write,
 };
+use crate::support::beds::kept_rows;
 use crate::support::db::over_each;
 use crate::support::relay::Relay;
 use crate::support::{Bed, Db};
@@ -106,3 +107,33 @@ fn rows_that_are_copied_through_the_log_are_not_sent_again(db: Db) {
     assert_arrived_in_order(&bed, 1..=41);
 }
 over_each!(rows_that_are_copied_through_the_log_are_not_sent_again: mysql, mariadb);
+
+over_each!(a_new_table_without_a_time_may_repeat_the_first_event: postgres, mysql, #[ignore] mariadb);
+fn a_new_table_without_a_time_may_repeat_the_first_event(db: Db) {
+    const CREATE: &str = "CREATE TABLE events (id serial PRIMARY KEY, aggregate_id varchar(40), payload text)";
+    const INSERT: &str = "INSERT INTO events (aggregate_id, payload) VALUES ('k', '1')";
+    let bed = Bed::new(db);
+    bed.app().run(CREATE);
+    bed.kafka.create_topic(&bed.events(), 1, &[]);
+    let mut relay = kept_rows::relay(&bed, "", "");
+    relay.run_once();
+    for statements in [INSERT, &format!("DROP TABLE events; {CREATE}; {INSERT}")] {
+        bed.app().run(statements);
+        relay.run_once();
+    }
+    let mut reader = bed.committed_reader(&["events"]);
+    let ids = Vec::from_iter(reader.exactly(2).iter().map(|record| record.header("df-event-id")));
+    assert_ne!(ids[0], ids[1]);
+}
+
+over_each!(a_swap_of_an_outbox_that_cannot_be_compared_is_reported: #[ignore] postgres, #[ignore] mariadb);
+fn a_swap_of_an_outbox_that_cannot_be_compared_is_reported(db: Db) {
+    let bed = with_table(Bed::new(db), Shape::Neither);
+    let mut relay = comparing_often(relay_after_two_events(&bed, ""));
+    let create = create_table_sql(db, "copy", Shape::Neither);
+    bed.app()
+        .run(&format!("{create}; INSERT INTO copy SELECT * FROM events"));
+    bed.swap("events", "copy");
+    relay.start();
+    relay.wait_log("tailpost cannot notice it");
+}

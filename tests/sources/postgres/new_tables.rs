@@ -6,7 +6,7 @@ use std::thread;
 use serde_json::Value;
 
 use crate::support::relay::Relay;
-use crate::support::{ANY_OUTBOX, DEADLINE, EditText, Emit, TestBed};
+use crate::support::{ANY_OUTBOX, DEADLINE, EditText, Emit, TestBed, eventually};
 
 const COLUMNS: &str =
     "(id SERIAL PRIMARY KEY, aggregate_id TEXT DEFAULT 'k', payload TEXT, created_at TIMESTAMPTZ DEFAULT now())";
@@ -133,6 +133,40 @@ fn a_new_table_alerts_only_if_rows_were_deleted_before_it_was_added() {
     relay.stop();
     relay.run_once_with(&["--accept-gap"]);
     relay.run_once();
+}
+
+#[test]
+fn a_table_that_an_administrator_adds_alerts_only_if_rows_were_deleted_before() {
+    let bed = TestBed::new();
+    bed.run(&format!("CREATE TABLE o_a {COLUMNS}"));
+    let (mut admin, publication) = (bed.admin(), &bed.publication);
+    let create = format!("CREATE PUBLICATION {publication} FOR TABLE o_a WITH (publish = 'insert')");
+    admin.batch_execute(&create).unwrap();
+    let mut relay = bed.outboxes("'public.o_*'");
+    relay.run_once();
+    let write = |table: &str, number: u32| bed.run(&format!("{} DELETE FROM {table}", insert(table, number)));
+    let mut add = |table: &str| {
+        let statement = format!("ALTER PUBLICATION {publication} ADD TABLE {table}");
+        admin.batch_execute(&statement).unwrap();
+    };
+
+    bed.run(&format!("CREATE TABLE o_b {COLUMNS}"));
+    add("o_b");
+    write("o_b", 1);
+    let counted = "SELECT pg_stat_get_tuples_deleted('o_b'::regclass) = 1";
+    eventually(DEADLINE, "the server's count of the delete", || {
+        bed.app().query_one(counted, &[]).unwrap().get(0)
+    });
+    relay.run_once();
+
+    relay.start_ready();
+    bed.run(&format!("CREATE TABLE o_c {COLUMNS}"));
+    write("o_c", 0);
+    add("o_c");
+    write("o_c", 2);
+    assert_eq!(bed.values(2), numbers(2));
+    let alert = relay.wait_not_captured(&["`public.o_c`", "deleted before it joined"]);
+    assert!(!alert.contains("o_b"), "{alert}");
 }
 
 #[test]

@@ -107,3 +107,20 @@ fn a_row_that_is_due_later_is_not_sent(db: Db) {
     relay.wait_halted(&words);
     assert_eq!(bed.values(1), ["1"]);
 }
+
+over_each!(time_zone_applies_to_a_local_due_time_but_not_to_a_timestamp_column: mysql, #[ignore] mariadb);
+fn time_zone_applies_to_a_local_due_time_but_not_to_a_timestamp_column(db: Db) {
+    let bed = kept_rows::bed(db);
+    let mut app = bed.app();
+    app.run("ALTER TABLE events ADD available_at datetime NULL");
+    let settings = "time_zone: Asia/Shanghai, columns: {timestamp: created_at}, raw_payload";
+    let mut relay = bed.relay(&kept_rows::pipeline(&bed, "", "").edit("raw_payload", settings));
+    relay.run_once();
+    app.run("INSERT INTO events (id, payload, available_at) VALUES ('a', '1', utc_timestamp() + INTERVAL 8 HOUR)");
+    relay.run_once();
+    let created_ms = app.text("SELECT concat(floor(unix_timestamp(created_at) * 1000), '') FROM events");
+    assert_eq!(
+        bed.reader(&["events"]).exactly(1)[0].timestamp_ms.to_string(),
+        created_ms
+    );
+}

@@ -93,6 +93,16 @@ pub struct TableFields<'a> {
     pub marks: Option<&'a MarksConfig>,
 }
 
+impl TableFields<'_> {
+    /// The format of the times in this column of the table.
+    pub fn time_form_of(&self, table: &Table, column: Option<usize>) -> TimeFormat {
+        match column.and_then(|at| table.columns.get(at)) {
+            Some(column) if column.is_instant() => TimeFormat::UTC,
+            _ => self.time_form.clone(),
+        }
+    }
+}
+
 impl OutboxFields {
     pub(crate) fn new<'s>(
         source: &SourceConfig,

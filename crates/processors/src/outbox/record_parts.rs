@@ -605,6 +605,8 @@ impl RecordMapping {
         let Some((slot, form)) = &self.columns.timestamp else {
             return Ok(None);
         };
+        let is_in_utc = form.zone.is_some() && fields.column(*slot).is_some_and(|(_, column)| column.is_instant());
+        let form = if is_in_utc { &TimeFormat::UTC } else { form };
         // Kafka has no timestamps before 1970, and librdkafka treats 0 as the current time.
         let millis = |text: &str| form.parse_epoch_millis(text).filter(|millis| *millis > 0);
         self.parse_field(fields, *slot, millis, |field| EventProblem::NoTimestamp { field })

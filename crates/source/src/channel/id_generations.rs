@@ -4,6 +4,7 @@
 //! numbers commit out of order. The restart begins a *generation*. Its ids get a suffix up to the highest number of the earlier
 //! generations. The checkpoint has this state, so a redelivery and a replay give an event its first id.
 
+use std::collections::HashMap;
 use std::sync::Arc;
 
 use tailpost_config::OutboxFields;
@@ -16,7 +17,7 @@ use tailpost_core::position::{
 };
 use tailpost_core::row::{CellValue, Table};
 
-use super::read_rows::{ROUNDING_US, RowColumns, name_in_log};
+use super::read_rows::{MAX_TABLES, ROUNDING_US, RowColumns, name_in_log};
 use super::run_history::outbox_row;
 
 /// A restarted counter nearly always begins with its lowest numbers, so most of the kept ranges are the lowest.
@@ -42,8 +43,9 @@ pub(super) struct IdGenerations {
     copying: Option<i64>,
     /// The TRUNCATEs that the batches have not reached yet, in the log's order.
     truncates: Vec<(Arc<str>, LogCoordinates)>,
-    /// The table of the last row, and its id column. The second is `None` if the table's ids are no numbers.
-    last: Option<(Arc<Table>, Option<NumberedTable>)>,
+    /// The tables that were seen, by the addresses of their descriptions, which the entries keep in use. An entry has `None` if
+    /// the table's ids are no numbers.
+    tables: HashMap<usize, (Arc<Table>, Option<NumberedTable>)>,
 }
 
 #[derive(Debug)]
@@ -249,9 +251,12 @@ impl IdGenerations {
     fn add_to_rows_of_table(&mut self, events: &mut [ChangeEvent], fields: &OutboxFields) -> Option<()> {
         let (counters, first) = (self.counters.as_mut()?, events.first()?);
         let table = outbox_row(first)?.0;
-        self.last.take_if(|(last, _)| !Arc::ptr_eq(last, table));
+        if self.tables.len() > MAX_TABLES {
+            self.tables.clear();
+        }
         let described = || (Arc::clone(table), NumberedTable::new(table, fields));
-        let table = self.last.get_or_insert_with(described).1.as_mut()?;
+        let known = self.tables.entry(Arc::as_ptr(table).addr());
+        let table = known.or_insert_with(described).1.as_mut()?;
         let counters = Arc::make_mut(counters);
         if !counters.outboxes.contains_key(&table.name) {
             forget_idlest_outbox(counters);

@@ -21,7 +21,7 @@ pub const MAX_ROWS: usize = 16_384;
 const MAX_STORED_ROWS: usize = 16;
 /// A checkpoint must stay small, so it keeps only the outboxes with the latest rows.
 const MAX_STORED_OUTBOXES: usize = 8;
-const MAX_TABLES: usize = 10_000;
+pub(super) const MAX_TABLES: usize = 10_000;
 const SECOND_US: i64 = 1_000_000;
 /// A column with whole seconds dates a new row less than this time before its commit.
 pub(super) const ROUNDING_US: i64 = 2 * SECOND_US;
@@ -35,6 +35,8 @@ const MIN_ARCHIVED_AGE_US: i64 = 600 * SECOND_US;
 pub enum RowAge {
     /// The log has brought this same row.
     Copy,
+    /// The log has brought a row with this number and content. Without a time, it may also be a new event of a restarted counter.
+    LikeCopy,
     /// Its time is that of the rows which are no longer remembered. That alone proves nothing, because a new event can be backdated.
     EarlierTime,
     /// Both its integer key and its time are those of the rows which are no longer remembered.
@@ -94,7 +96,7 @@ impl RowColumns {
             key,
             content,
             time,
-            time_form: table_fields.time_form,
+            time_form: table_fields.time_form_of(table, time),
         }
     }
 
@@ -152,6 +154,7 @@ impl OutboxRows {
         let floor = self.all.floor;
         let highest = self.stored.rows.iter().filter_map(|read| read.number).max();
         match (first.flatten(), row.time) {
+            (Some(first), None) if first.commit < row.commit && row.number.is_some() => RowAge::LikeCopy,
             (Some(first), _) if first.commit < row.commit => RowAge::Copy,
             (Some(_), _) => RowAge::New,
             _ if row.commit <= floor.commit => RowAge::New,
@@ -325,7 +328,7 @@ impl ReadRows {
                 let row = columns.describe(&row.values, commit_time_us / SECOND_US * SECOND_US + (SECOND_US - 1));
                 let is_recent = columns.object_id.is_none() && row.time > Some(commit_time_us - MIN_ARCHIVED_AGE_US);
                 match rows.age_of(row) {
-                    RowAge::Copy => true,
+                    RowAge::Copy | RowAge::LikeCopy => true,
                     RowAge::Unknown | RowAge::New => false,
                     RowAge::EarlierTime if is_recent => false,
                     RowAge::EarlierTime | RowAge::LowerKeyAndTime | RowAge::LowerKey => outbox.is_some() || is_only_one,
@@ -341,7 +344,7 @@ impl ReadRows {
 
 #[cfg(test)]
 mod tests {
-    use super::RowAge::{Copy, EarlierTime, LowerKey, LowerKeyAndTime, New, Unknown};
+    use super::RowAge::{Copy, EarlierTime, LikeCopy, LowerKey, LowerKeyAndTime, New, Unknown};
     use super::*;
 
     const NOW: i64 = 1000;
@@ -376,6 +379,7 @@ mod tests {
         let cases = [
             ((true, true), 90, same, Copy),
             ((false, false), 90, same, Copy),
+            ((true, false), 90, same, LikeCopy),
             ((false, true), 90, old_time, Copy),
             ((true, true), 90, present_time, New),
             ((true, false), 90, other_content, New),

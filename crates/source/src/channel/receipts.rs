@@ -165,12 +165,13 @@ impl RowFingerprinter {
             let is_cleaned = table.keyed
                 && !self.fields.lacks_payload_column(table)
                 && own.layout.is_none_or(layouts::allows_deleting_published_rows);
+            let time_column = find_column(table, own.time_column);
             ReceiptTable {
                 _description: Arc::clone(table),
                 columns: is_cleaned
                     .then(|| FingerprintColumns::choose_for_new_fingerprints(table, &self.fields, |_| true)),
-                time_column: find_column(table, own.time_column),
-                earliest: EarliestTime::new(own.time_form),
+                time_column,
+                earliest: EarliestTime::new(own.time_form_of(table, time_column)),
                 batch: 0,
             }
         });

@@ -179,12 +179,14 @@ impl RunHistoryRecorder {
         }
         self.tables.entry(Arc::as_ptr(table).addr()).or_insert_with(|| {
             let fields = self.fields.fields_for_table(table);
+            let time_column = find_column(table, fields.time_column);
+            let time_form = fields.time_form_of(table, time_column);
             WatchedTable {
                 _description: Arc::clone(table),
                 name: format!("{}.{}", table.schema, table.name).into(),
-                time_form: fields.time_form.clone(),
-                time_column: find_column(table, fields.time_column),
-                earliest: EarliestTime::new(fields.time_form),
+                earliest: EarliestTime::new(time_form.clone()),
+                time_form,
+                time_column,
                 integer_key: integer_key_column(table),
             }
         })

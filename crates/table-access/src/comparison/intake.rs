@@ -51,11 +51,11 @@ impl Comparison {
                 place,
             } => self.note_creation(&fold_name(&table, case), (id, &renamed_ids), place, sent),
             Moment::DeletedBeforeJoining { table, place } => {
-                let is_answered = Some(place) <= self.outboxes.common().answered_until;
-                let facts = &mut self.outboxes.change(&fold_name(&table, case), now).facts;
+                let name = fold_name(&table, case);
                 // The deleted rows of an older table were never this pipeline's events.
-                if facts.is_new && !is_answered {
-                    (facts.possible_loss, self.is_alert_outdated) = (Some(DELETED_BEFORE_JOINING.into()), true);
+                if self.outboxes.change(&name, now).facts.is_new && Some(place) > self.outboxes.common().answered_until
+                {
+                    self.note_rows_deleted_before_joining(&name);
                 }
             }
             Moment::Replaced { table } => {
@@ -77,6 +77,11 @@ impl Comparison {
             }
             Moment::Loading { .. } => {}
         }
+    }
+
+    pub(super) fn note_rows_deleted_before_joining(&mut self, name: &Arc<str>) {
+        self.outboxes.change(name, self.clock).facts.possible_loss = Some(DELETED_BEFORE_JOINING.into());
+        self.is_alert_outdated = true;
     }
 
     fn doubt(&mut self, cause: Arc<str>) {
@@ -103,6 +108,9 @@ impl Comparison {
         }
         self.doubt(Arc::clone(&evidence.cause));
         let outbox = self.outboxes.change(name, self.clock);
+        if let Some(id) = outbox.facts.id.filter(|_| outbox.facts.is_new) {
+            self.schedule.late_tables.watch(name, id);
+        }
         if !outbox.halts() {
             let earlier = outbox.facts.evidence.take().filter(|earlier| earlier.is_certain);
             outbox.facts.evidence = earlier.or(Some(evidence));
@@ -164,6 +172,7 @@ impl Comparison {
         let at = self.tick();
         let spans = self.outboxes.note_rows(&batch.events, self.name_case, at);
         self.schedule.due.extend(self.outboxes.take_crowded());
+        self.count_rows_of_late_tables(&batch);
         if self.has_comeback && self.barrier.is_none() {
             self.sort_rows_into_loads(&batch, at);
         } else if !self.has_comeback {

@@ -15,6 +15,7 @@ mod gap;
 mod held;
 mod intake;
 mod known_rows;
+mod late_tables;
 mod moment;
 mod outbox;
 mod outboxes;

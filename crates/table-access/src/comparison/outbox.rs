@@ -369,6 +369,7 @@ impl Outbox {
             }),
             is_bounded,
             wants_highest: !is_held || has_evidence || !self.has_baseline || self.facts.former.is_some(),
+            newest_sent: (self.facts.column.as_ref().zip(self.sent_top)).map(|(column, top)| value_of(column, top)),
             has_evidence,
         }
     }
@@ -444,7 +445,7 @@ impl Outbox {
             suspects: found.suspects,
             is_truncated: found.is_truncated,
             is_table_empty: found.knows_highest && highest.is_none(),
-            lacks_newest_row: found.knows_highest && highest < round.sent_top,
+            lacks_newest_row: found.lacks_newest_sent,
             log_end: found.log_end,
             ..round
         });
@@ -493,6 +494,14 @@ impl Outbox {
         let floor = self.known.floor().map(|point| value_of(column, point));
         let times = self.facts.last_time.zip(floor).filter(|_| column.is_time);
         column.is_assigned || times.is_some_and(|(last, floor)| last.saturating_add(MAX_LATENESS_US) < floor)
+    }
+
+    /// Whether the log has brought the counter's next numbers without a hole. No deleted row can then be missing before them.
+    pub(super) fn has_counted_on_from(&mut self, round: &Round) -> bool {
+        let is_counter = |column: &Arc<GrowingColumn>| column.key.is_empty() && !column.is_assigned;
+        self.facts.column.as_ref().is_some_and(is_counter)
+            && self.known.highest() > round.sent_top
+            && self.known.holes().next_back().map(|(_, last)| last) < round.sent_top
     }
 
     pub(super) fn has_had_rows(&self) -> bool {

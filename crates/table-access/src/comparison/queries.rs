@@ -37,6 +37,8 @@ pub(super) enum Question {
     Rows(RowQuestion),
     /// Asks for the keys of the rows that were written since this transaction id, or else of all rows.
     Keys(Arc<TableDescription>, Option<u64>),
+    /// Asks PostgreSQL how many rows were deleted from the table with this OID.
+    Deletes(u32),
 }
 
 #[derive(Debug)]
@@ -48,6 +50,8 @@ pub(super) struct RowQuestion {
     /// Whether to leave out the rows beyond the known ones, which in a backlog are many.
     pub(super) is_bounded: bool,
     pub(super) wants_highest: bool,
+    /// The highest value that the relay has got.
+    pub(super) newest_sent: Option<i64>,
     pub(super) has_evidence: bool,
 }
 
@@ -65,6 +69,8 @@ pub(super) enum Answer {
     Listing(Listing),
     Rows(FoundRows),
     Keys(FoundKeys),
+    /// The number of deleted rows, and a place in the log after their deletion; `None` if there are none.
+    Deletes(Option<(u64, LogEnd)>),
     /// The table has no index for the query, and is too large without one.
     TooLarge,
 }
@@ -89,6 +95,8 @@ pub(super) struct FoundRows {
     /// The table's highest value, if it was asked for; `None` for an empty table.
     pub(super) highest: Option<i64>,
     pub(super) knows_highest: bool,
+    /// Whether the row of [`RowQuestion::newest_sent`] is gone. Only a question with evidence finds that out.
+    pub(super) lacks_newest_sent: bool,
     /// The rows up to this point are copies from the former table.
     pub(super) copied_until: Option<Point>,
     /// The rows that are not known. The log has not brought them yet, or never will.
@@ -168,6 +176,7 @@ async fn answer(
         Question::Keys(table, xid) => find_keys(&mut connection, &reader.0, &table, xid)
             .await
             .map(Answer::Keys),
+        Question::Deletes(id) => count_deletes(&mut connection, id).await.map(Answer::Deletes),
     };
     let is_usable = answer.as_ref().err().is_none_or(SourceError::is_lock_timeout);
     *kept = is_usable.then_some(connection);
@@ -271,6 +280,21 @@ async fn find_keys(
     })
 }
 
+async fn count_deletes(connection: &mut TableConnection, id: u32) -> Result<Option<(u64, LogEnd)>, SourceError> {
+    let statement = format!(
+        "WITH RECURSIVE family(id) AS (SELECT {id}::oid UNION SELECT inhrelid FROM pg_inherits JOIN family ON inhparent = id) \
+         SELECT sum(pg_stat_get_tuples_deleted(id)) FROM family"
+    );
+    let mut cell = None;
+    connection
+        .for_each_row(&statement, &mut |mut cells| cell = cells.pop().flatten())
+        .await?;
+    match cell.and_then(|text| str::from_utf8(&text).ok()?.parse().ok()) {
+        None | Some(0) => Ok(None),
+        Some(count) => Ok(Some((count, connection.query_log_end().await?))),
+    }
+}
+
 /// The value up to which a rebuilt table has only rows of the former table.
 async fn find_last_copy(
     connection: &mut TableConnection,
@@ -294,7 +318,8 @@ async fn find_last_copy(
         // A counter can begin anew. Without a time, only the same row shows that it has not.
         let mut is_proven = false;
         let clauses = format!("WHERE {quoted} = {} LIMIT 1", sql_literal(column, last));
-        let judge = |row, _: &_| is_proven = read_rows.age_of_row(&name, row) == RowAge::Copy;
+        let judge =
+            |row, _: &_| is_proven = matches!(read_rows.age_of_row(&name, row), RowAge::Copy | RowAge::LikeCopy);
         for_each_recent_row(connection, table, (&columns, &columns.all()), &clauses, judge).await?;
         return Ok(is_proven.then_some(last));
     }
@@ -332,6 +357,10 @@ async fn find_suspects(
     let Some(mut known) = question.known else {
         return Ok(Answer::Rows(found));
     };
+    if let Some(sent) = question.newest_sent.filter(|_| question.has_evidence) {
+        let up_to_sent = format!("{} <= {}", comparable.quoted_column(), sql_literal(column, sent));
+        found.lacks_newest_sent = query_highest_value(connection, table, column, &up_to_sent).await? < Some(sent);
+    }
     let copied_until = match question.former {
         Some(former) => find_last_copy(connection, reader, comparable, former).await?,
         None => None,

@@ -35,6 +35,8 @@ pub(super) struct Load {
     /// The age of a row that is sent, and comes before a copy. Skipping that copy would let a key end on an old event.
     before_copy: Option<RowAge>,
     copies: u64,
+    /// The number of copies that could also be new events, of a counter that has begun anew.
+    doubtful_copies: u64,
     by_key_and_time: u64,
     by_time: u64,
     without_time: u64,
@@ -46,12 +48,12 @@ impl Load {
         let with_earlier_time = self.by_key_and_time + self.by_time;
         let unproven = with_earlier_time + self.without_time;
         // PostgreSQL's bulk load is one transaction, and a dump of MySQL may have one for each row.
-        let is_late_event = unproven == 1 && self.copies == 0 && (is_postgres || !self.is_bulk);
+        let is_one_row = unproven + self.copies == 1 && (is_postgres || !self.is_bulk);
         match self.before_copy {
             Some(RowAge::Unknown) => Some(SkippedRows::None),
             Some(_) => None,
+            None if is_one_row && self.copies == self.doubtful_copies => Some(SkippedRows::None),
             None if unproven == 0 => Some(SkippedRows::Old),
-            None if is_late_event => Some(SkippedRows::None),
             None if self.is_bulk => None,
             None if self.copies > 0 => (self.by_time == 0).then_some(SkippedRows::Old),
             None if with_earlier_time > 0 && !self.is_after_new_rows => None,
@@ -114,7 +116,10 @@ impl Comparison {
                 ..Load::default()
             });
             match age {
-                RowAge::Copy => (load.copies, load.before_copy) = (load.copies + 1, new_row.map(|(.., age)| *age)),
+                RowAge::Copy | RowAge::LikeCopy => {
+                    (load.copies, load.before_copy) = (load.copies + 1, new_row.map(|(.., age)| *age));
+                    load.doubtful_copies += u64::from(age == RowAge::LikeCopy);
+                }
                 RowAge::LowerKeyAndTime => load.by_key_and_time += 1,
                 RowAge::EarlierTime => load.by_time += 1,
                 RowAge::LowerKey | RowAge::Unknown | RowAge::New => load.without_time += 1,
@@ -216,6 +221,10 @@ mod tests {
                 "after an unknown row",
                 send,
             ),
+            ("a migration copies one row", (1, 0, 0), "", skip),
+            ("a new counter repeats an event", (1, 0, 0), "doubtful", send),
+            ("a dump has one row", (1, 0, 0), "doubtful, bulk", skip),
+            ("a migration copies rows without a time", (5, 0, 0), "doubtful", skip),
             ("a late event", (0, 1, 0), "", send),
             (
                 "a late event in a new table's copy",
@@ -233,6 +242,7 @@ mod tests {
                 before_copy: (facts.contains("new row").then_some(RowAge::New))
                     .or(facts.contains("unknown row").then_some(RowAge::Unknown)),
                 copies,
+                doubtful_copies: if facts.contains("doubtful") { copies } else { 0 },
                 by_key_and_time: if facts.contains("random") { 0 } else { with_earlier_time },
                 by_time: if facts.contains("random") { with_earlier_time } else { 0 },
                 without_time,

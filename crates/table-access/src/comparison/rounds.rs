@@ -12,6 +12,7 @@ use tokio::time::Instant;
 use super::column::key_of;
 use super::intake::ComparisonObstacle;
 use super::known_rows::Point;
+use super::late_tables::LateTables;
 use super::outbox::{Outbox, Round};
 use super::queries::{Answer, Listing, Question};
 use super::verdict::{Rows, Suspicion, TableAge, Verdict, decide};
@@ -28,6 +29,7 @@ pub(super) const MAX_FAILURES: u8 = 2;
 enum Asked {
     Listing(Tick),
     Rows(Arc<str>),
+    Deletes(Arc<str>),
 }
 
 #[derive(Debug)]
@@ -49,6 +51,7 @@ pub(super) struct Schedule {
     pub(super) due: BTreeSet<Arc<str>>,
     /// The outboxes whose rounds wait for the log.
     open: BTreeSet<Arc<str>>,
+    pub(super) late_tables: LateTables,
 }
 
 impl Schedule {
@@ -67,6 +70,7 @@ impl Schedule {
             all_due_at: None,
             due: BTreeSet::new(),
             open: BTreeSet::new(),
+            late_tables: LateTables::default(),
         }
     }
 
@@ -83,7 +87,8 @@ impl Schedule {
     }
 
     pub(super) fn is_idle(&self) -> bool {
-        !self.is_asking() && self.due.is_empty() && self.open.is_empty() && self.all_due_at.is_none()
+        let has_no_round = self.due.is_empty() && self.open.is_empty() && self.all_due_at.is_none();
+        !self.is_asking() && has_no_round && self.late_tables.is_idle()
     }
 }
 
@@ -96,6 +101,14 @@ impl Comparison {
             match self.schedule.asked.take() {
                 Some(Asked::Listing(at)) => self.take_listing(at, answer)?,
                 Some(Asked::Rows(name)) => self.take_rows(name, answer)?,
+                Some(Asked::Deletes(name)) => {
+                    let counted = match answer {
+                        Ok(Answer::Deletes(counted)) => counted,
+                        Ok(_) => None,
+                        Err(error) => self.tolerate(error, false).map(|()| None)?,
+                    };
+                    self.schedule.late_tables.take_count(&name, counted);
+                }
                 None => {}
             }
         }
@@ -104,6 +117,7 @@ impl Comparison {
                 self.schedule.open.insert(name);
             }
         }
+        self.judge_late_tables();
         if Instant::now() >= self.schedule.next_sweep {
             let now = self.tick();
             self.schedule.next_sweep = Instant::now() + self.schedule.interval;
@@ -112,6 +126,7 @@ impl Comparison {
                 self.schedule.listing_failures = 0;
                 self.schedule.compare_all_after_listing(now);
                 self.outboxes.note_sweep();
+                self.schedule.late_tables.note_sweep();
             }
         }
         Ok(())
@@ -211,7 +226,7 @@ impl Comparison {
                 self.unjudged.remove(&name);
                 self.sweeps_left.is_some()
             }
-            Ok(Answer::TooLarge | Answer::Listing(_)) => {
+            Ok(Answer::TooLarge | Answer::Listing(_) | Answer::Deletes(_)) => {
                 (outbox.is_too_large, outbox.round) = (true, None);
                 if !std::mem::replace(&mut self.schedule.has_warned_of_size, true) {
                     log_failure!(
@@ -308,7 +323,7 @@ impl Comparison {
             {
                 Rows::NeedKeys
             }
-            _ if round.lacks_newest_row => Rows::Empty { may_be_deleted },
+            _ if round.lacks_newest_row && !outbox.has_counted_on_from(&round) => Rows::Empty { may_be_deleted },
             _ => Rows::Complete,
         };
         if outbox.facts.comeback.is_none() && round.is_table_empty && outbox.has_had_rows() {
@@ -430,7 +445,12 @@ impl Comparison {
             None => match self.schedule.due.pop_first() {
                 Some(name) if self.outboxes.get(&name).is_none_or(|outbox| outbox.round.is_some()) => true,
                 Some(name) => self.compare(name, false),
-                None => false,
+                None => {
+                    if let Some((name, id)) = self.schedule.late_tables.take_due() {
+                        self.send_question(Asked::Deletes(name), Question::Deletes(id));
+                    }
+                    false
+                }
             },
         }
     }

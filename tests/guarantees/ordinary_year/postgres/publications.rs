@@ -42,6 +42,17 @@ scenario!(table_dropped_and_added_after_a_purge: postgres; SERIAL; [
     Resume,
 ] => AlertUntilAccepted);
 
+// The later rows show nothing about the time outside the publication, unless their counter has no hole.
+scenario!(rows_are_purged_outside_the_publication_before_new_events: postgres; SERIAL; [
+    Sql("BEGIN; ALTER PUBLICATION <publication> DROP TABLE outbox; <undone>; DELETE FROM outbox;
+         ALTER PUBLICATION <publication> ADD TABLE outbox; <event>; COMMIT"),
+] => AlertUntilAccepted);
+
+scenario!(table_dropped_and_added_after_a_purge_and_the_counter_goes_on: postgres; SERIAL; [
+    Sql("BEGIN; DELETE FROM outbox; ALTER PUBLICATION <publication> DROP TABLE outbox;
+         ALTER PUBLICATION <publication> ADD TABLE outbox; <event>; COMMIT"),
+]);
+
 scenario!(recreated_outside_a_transaction_with_kept_rows: postgres; SERIAL; [RECREATE_WITHOUT_TRANSACTION] => UnreadyMeanwhile);
 
 scenario!(recreated_outside_a_transaction_with_debeziums_table: postgres; DEBEZIUM; [

@@ -9,7 +9,7 @@ use tailpost_config::column_names::is_due_time_name;
 use tailpost_config::pipeline::{DueField, OutboxConfig, column_names_match_loosely, find_column};
 use tailpost_core::event::ChangeEvent;
 use tailpost_core::position::{Checkpoint, ClockOffsets};
-use tailpost_core::row::{Column, DeclaredType, SqlScalar, Table};
+use tailpost_core::row::Table;
 use tailpost_time::time_format::TimeFormat;
 
 use self::rule::{EventTimes, FieldTime};
@@ -41,10 +41,6 @@ enum DueFields {
     Named(FieldSlot),
     /// The indexes of each table's due-time columns. A column that the record carries is left out, because consumers wait.
     ByName(TableCache<Vec<usize>>),
-}
-
-fn is_instant(column: &Column) -> bool {
-    matches!(column.declared, DeclaredType::Scalar(SqlScalar::Instant { .. }))
 }
 
 impl ProcessorChain {
@@ -106,7 +102,7 @@ impl DueTimeCheck {
         let due_times = match (&mut self.due, event.change.inserted_row()) {
             (DueFields::None, _) => return Ok(()),
             (DueFields::Named(slot), _) => {
-                let is_in_utc = fields.column(*slot).is_some_and(|(_, column)| is_instant(column));
+                let is_in_utc = fields.column(*slot).is_some_and(|(_, column)| column.is_instant());
                 vec![(names.name(*slot), fields.field(*slot), is_in_utc)]
             }
             (DueFields::ByName(tables), Some((table, row))) => {
@@ -119,7 +115,7 @@ impl DueTimeCheck {
                     Some((
                         column.name.as_str(),
                         FieldValue::from_cell(value, column.kind),
-                        is_instant(column),
+                        column.is_instant(),
                     ))
                 }))
             }
@@ -182,7 +178,7 @@ impl DueTimeCheck {
                 let column = table.columns.get(at)?;
                 (
                     FieldValue::from_cell(row.values.get(at)?, column.kind),
-                    is_instant(column),
+                    column.is_instant(),
                 )
             }
             (None, Some(slot)) => (fields.field(slot), false),
@@ -195,8 +191,7 @@ impl DueTimeCheck {
     }
 
     fn parse_time(&self, text: &str, is_in_utc: bool) -> Option<FieldTime> {
-        let utc = TimeFormat::default();
-        let micros = if is_in_utc { &utc } else { &self.form }.parse_epoch_micros(text.as_bytes())?;
+        let micros = if is_in_utc { &TimeFormat::UTC } else { &self.form }.parse_epoch_micros(text.as_bytes())?;
         let has_zone =
             is_in_utc || self.form.zone.is_some() || text.parse::<f64>().is_ok() || text.parse::<Timestamp>().is_ok();
         Some(FieldTime {

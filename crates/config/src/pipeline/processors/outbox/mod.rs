@@ -45,8 +45,8 @@ keys! {
         /// The further Kafka brokers of `layout: wolverine` whose messages are published too.
         named_brokers: Vec<String> = list("list of names", non_empty_text()).or_empty(),
         /// The zone of times without an offset, such as `Asia/Shanghai`, in `columns.timestamp` and the [time
-        /// column](../operate/cleanup.md#the-time-column). Do not set it for MySQL's `TIMESTAMP`, which is always read
-        /// in UTC.
+        /// column](../operate/cleanup.md#the-time-column). It does not apply to MySQL's `TIMESTAMP`, which is always
+        /// read in UTC.
         time_zone: Option<TimeZone> = time_zone_parser().optional().with_documented_default("UTC"),
         // The first choice for a record's topic. If it gives no topic, the event's topic field is tried, and then
         // `default_topic`.
