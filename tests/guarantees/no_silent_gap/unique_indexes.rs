@@ -124,6 +124,13 @@ fn an_upsert_that_replaces_a_payload_halts_and_other_updates_do_not(db: Db) {
     assert_eq!(bed.values(4), ["1", "2", "3", "5"]);
 
     bed.app().run(
+        "BEGIN; INSERT INTO outbox (aggregate_id, event_type, payload) VALUES ('f', 'Priced', '{}'); \
+         UPDATE outbox SET payload = '8' WHERE aggregate_id = 'f'; COMMIT",
+    );
+    relay.run_once();
+    assert_eq!(bed.values(5)[4], "8");
+
+    bed.app().run(
         "BEGIN; INSERT INTO outbox (aggregate_id, event_type, payload) VALUES ('e', 'Priced', '6'), ('e', 'Priced', '7') \
          ON DUPLICATE KEY UPDATE payload = '7'; COMMIT",
     );
@@ -167,6 +174,25 @@ fn an_update_changes_its_event_only_in_the_inserting_transaction(db: Db) {
         .run(&format!("BEGIN; {}; {}; COMMIT", insert(4), update(4, "4")));
     relay.run_once();
     assert_eq!(bed.values(4)[3], "0");
+}
+
+#[test]
+fn a_partial_json_update_halts_only_in_the_inserting_transaction() {
+    const INSERT: &str =
+        "INSERT INTO outbox (aggregate_id, payload) VALUES ('k', JSON_OBJECT('a', REPEAT('x', 100), 'b', 1))";
+    const UPDATE: &str = "UPDATE outbox SET payload = JSON_SET(payload, '$.b', id + 1)";
+    let bed = bed_with(Db::Mysql, "ALTER TABLE outbox MODIFY payload json");
+    let mut relay = bed.relay(&for_table());
+    relay.run_once();
+    let mut admin = bed.admin();
+    admin.run(&format!(
+        "SET SESSION binlog_row_value_options = 'PARTIAL_JSON'; {INSERT}; {UPDATE}"
+    ));
+    relay.run_once();
+    admin.run(&format!("BEGIN; {INSERT}; {UPDATE}; COMMIT"));
+    relay.start();
+    relay.wait_halted(&["PARTIAL_JSON"]);
+    assert_eq!(bed.values(1).len(), 1);
 }
 
 #[test]
