@@ -171,13 +171,36 @@ fn only_the_commands_import_observe() {
     }
 }
 
-/// The rows of the picture under "Layers" name each crate once, and a crate imports only crates that stand below or to its left.
-#[test]
-fn the_architecture_page_shows_the_order_of_all_crates() {
+/// Reads the picture under "Layers".
+fn crates_from_bottom_to_top() -> Vec<String> {
     let page = fs::read_to_string(format!("{ROOT}/docs/architecture.md")).unwrap();
     let picture = page.split("## Layers").nth(1).unwrap().split("```").nth(1).unwrap();
     let rows = picture.lines().skip(1).map(|row| row.split(" | ").next().unwrap());
-    let order = Vec::from_iter(Vec::from_iter(rows).into_iter().rev().flat_map(str::split_whitespace));
+    let names = Vec::from_iter(rows).into_iter().rev().flat_map(str::split_whitespace);
+    names.map(str::to_owned).collect()
+}
+
+/// The picture decides what a crate may import, so an edit of the picture must keep these pairs in their order.
+#[test]
+fn the_relay_lies_below_the_adapters_and_the_contracts_below_the_stores() {
+    let order = crates_from_bottom_to_top();
+    let place = |name: &str| order.iter().position(|shown| shown == name).unwrap();
+    for name in &order {
+        if name.starts_with("source-") || name.starts_with("sink-") || name == "factories" {
+            assert!(place("relay") < place(name), "`relay` must lie below `{name}`");
+        }
+    }
+    for contract in ["source", "sink"] {
+        for name in ["clients", "stores"] {
+            assert!(place(contract) < place(name), "`{contract}` must lie below `{name}`");
+        }
+    }
+}
+
+/// The rows of the picture under "Layers" name each crate once, and a crate imports only crates that stand below or to its left.
+#[test]
+fn the_architecture_page_shows_the_order_of_all_crates() {
+    let order = crates_from_bottom_to_top();
     let mut listed = 0;
     for entry in fs::read_dir(format!("{ROOT}/crates")).unwrap() {
         let name = entry.unwrap().file_name().into_string().unwrap();
@@ -186,9 +209,17 @@ fn the_architecture_page_shows_the_order_of_all_crates() {
         };
         let place = order.iter().position(|shown| *shown == name);
         let below = &order[..=place.unwrap_or_else(|| panic!("the page lacks `{name}`"))];
-        for line in manifest.lines().filter_map(|line| line.strip_prefix("tailpost-")) {
+        // The relay's simulation fails with the adapters' own errors.
+        let checked = match manifest.split_once("[dev-dependencies]") {
+            Some((of_product, _)) if name == "relay" => of_product,
+            _ => &manifest,
+        };
+        for line in checked.lines().filter_map(|line| line.strip_prefix("tailpost-")) {
             let imported = line.split(['.', ' ']).next().unwrap();
-            assert!(below.contains(&imported), "`{name}` may not import `{imported}`");
+            assert!(
+                below.iter().any(|shown| shown == imported),
+                "`{name}` may not import `{imported}`"
+            );
         }
         listed += 1;
     }

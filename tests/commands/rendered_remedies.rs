@@ -32,12 +32,11 @@ mod without_servers {
             GiveUpRefusal::NoDeadLetters.diagnosis(),
             of_sink(DeliveryError::refused(two).into()),
             of_sink(KafkaSinkError::Client { reason: name() }.into()),
-            of_sink(
+            of_sink(SinkError::of_dead_letter_store(
                 tailpost_stores::dead_letters::DeadLetterStoreError::Missing {
                     path: "dead.sqlite".into(),
-                }
-                .into(),
-            ),
+                },
+            )),
             of_source(tailpost_source::TableError::Unseen { table: name() }.into()),
             of_source(tailpost_source_mysql::MysqlError::from(MysqlClientError::ClearTextUnverified).into()),
             of_source(

@@ -4,7 +4,6 @@
 
 pub mod abandoned_query;
 pub mod aws;
-pub mod backoff;
 pub mod certificate_renewal;
 mod credential_context;
 pub mod google;

@@ -12,6 +12,7 @@
 //! and Debug output never show values from the environment, a secret file, a DSN or `client_conf`.
 
 pub mod alerts;
+pub mod backoff;
 pub mod column_names;
 mod document;
 pub mod dsn;

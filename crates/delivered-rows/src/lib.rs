@@ -152,7 +152,8 @@ impl CleanupContext {
                 .await
                 .map_err(|error| TableError::SchemaIds {
                     subject,
-                    source: Box::new(error),
+                    reason: error.diagnosis(),
+                    is_registry_unavailable: error.is_transient(),
                 })?;
         }
         Ok(are_registered)

@@ -13,8 +13,8 @@ use tailpost_config::{Pipeline, SinkConfig};
 use tailpost_core::receipt::{DeliveryReceipt, RowDigest, SchemaRefs};
 use tailpost_core::report::shell::quote_for_shell;
 use tailpost_core::report::{Failure, log_failure};
+use tailpost_state::StateFileKind;
 use tailpost_stores::delivered::DeliveryNote;
-use tailpost_stores::state_files::StateFileKind;
 use tokio::sync::mpsc;
 
 use super::kept::run_blocking;
@@ -310,7 +310,7 @@ impl ReplayedRowsFile {
             let result = work(&file)?;
             file.execute_batch("COMMIT").map(|()| result)
         };
-        let result = tailpost_stores::private_file::prepare_database(&self.path)
+        let result = tailpost_state::private_file::prepare_database(&self.path)
             .and_then(|()| transact().map_err(io::Error::other));
         result.map_err(|source| self.to_error(source))
     }

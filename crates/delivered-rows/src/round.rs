@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use tailpost_core::receipt::{RowFingerprint, RowTimes};
-use tailpost_core::report::Failure;
 use tailpost_core::row::NameCase;
 use tailpost_facts::Counter;
 use tailpost_source::channel::receipts::FingerprintColumns;
@@ -114,9 +113,12 @@ impl OutboxCleaner {
         {
             let visit = match self.load_and_classify_delivered_rows(connection, tables, id).await {
                 Ok(visit) => visit,
-                Err(TableError::SchemaIds { subject, source }) if source.is_transient() => {
-                    return Err(TableError::SchemaIds { subject, source }.into());
-                }
+                Err(
+                    error @ TableError::SchemaIds {
+                        is_registry_unavailable: true,
+                        ..
+                    },
+                ) => return Err(error.into()),
                 Err(error) => {
                     self.postpone_failed_delivered_row_list(id, &error);
                     // The store may be away, so the further notes wait for the next round.

@@ -27,8 +27,8 @@ use super::client::CollectorClient;
 use super::export::{build_instrumentation_scope, otel_resource_of_this_process};
 use super::log_record::LogResourceAndScope;
 use super::{FLUSH_TIMEOUT, OtlpError};
-use tailpost_clients::backoff::Backoff;
 use tailpost_clients::http::parse_retry_after;
+use tailpost_config::backoff::Backoff;
 
 /// Maximum number of records per request.
 const MAX_RECORDS: usize = 1024;

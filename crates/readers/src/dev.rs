@@ -17,8 +17,9 @@ use tailpost_relay::supervisor::{PartsFactory, PipelineError, SinkIndex, report_
 use tailpost_sink::SinkError;
 use tailpost_source::contract::TemporaryReaderStart;
 use tailpost_source::{LogChannel, SourceError, SourceOptions};
+use tailpost_state::StateFileKind;
 use tailpost_stores::checkpoints::{CheckpointError, peek_checkpoint};
-use tailpost_stores::earlier_runs::{PipelinePresence, StateFileKind};
+use tailpost_stores::earlier_runs::PipelinePresence;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tracing::Instrument;

@@ -13,7 +13,7 @@ use super::id_changes::report_id_changes;
 use super::outage::{OutageReporter, RETRY};
 use super::refresh::keep_answers_fresh;
 use super::{RegistryClient, RegistryError};
-use tailpost_clients::backoff::Backoff;
+use tailpost_config::backoff::Backoff;
 use tailpost_encoding::registry::{
     RegistryAndFormat, RegistryAnswer, RegistryAnswerCache, SchemaPurpose, SchemaQuery, SchemaRequest,
 };

@@ -10,7 +10,7 @@ use tokio::time::{Instant, timeout_at};
 use super::id_changes::report_id_changes;
 use super::outage::{OutageReporter, RETRY};
 use super::{RegistryClient, RegistryError};
-use tailpost_clients::backoff::Backoff;
+use tailpost_config::backoff::Backoff;
 use tailpost_encoding::registry::{RegistryAndFormat, RegistryAnswerCache, SchemaPurpose, SchemaQuery};
 
 /// How often the age of the answers is tested within one `refresh_interval`.

@@ -13,8 +13,8 @@ use tailpost_core::report::finding::Finding;
 use tailpost_core::report::{Diagnosis, diagnosis};
 use tailpost_sink::writer_thread::BlockingWriter;
 use tailpost_sink::{OpenOutputFileError, json_line};
-use tailpost_stores::disk::{PathRequirement, RequiredWritablePath};
-use tailpost_stores::line_end::complete_lines_len;
+use tailpost_state::disk::{PathRequirement, RequiredWritablePath};
+use tailpost_state::line_end::complete_lines_len;
 use tokio_util::sync::CancellationToken;
 
 /// Writes records to standard output.

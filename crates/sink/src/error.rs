@@ -3,23 +3,24 @@
 use std::io::{self, ErrorKind};
 use std::path::PathBuf;
 
-use tailpost_clients::http::HttpClientError;
 use tailpost_core::delivery::{DeliveryError, DeliveryErrorKind};
 use tailpost_core::report::plural::count_of;
 use tailpost_core::report::{Diagnosis, Failure};
-use tailpost_stores::dead_letters::DeadLetterStoreError;
 
 /// Why a sink ended.
 #[derive(Debug, thiserror::Error, Failure)]
 pub enum SinkError {
     #[error(transparent)]
     Kafka(#[from] KafkaSinkError),
-    #[error(transparent)]
-    Http(#[from] HttpClientError),
+    /// The HTTP client cannot be set up.
+    #[error("{}", .0.cause())]
+    Http(Diagnosis),
     #[error(transparent)]
     Lines(#[from] OpenOutputFileError),
-    #[error(transparent)]
-    DeadLetterStore(#[from] DeadLetterStoreError),
+    /// The file of the dead letters cannot be opened.
+    #[error("{}", reason.cause())]
+    #[retry(*is_temporary)]
+    DeadLetterStore { reason: Diagnosis, is_temporary: bool },
     /// A delivery failed and this sink will not retry it. The sink must end, so that later records cannot overtake the
     /// failed record.
     #[error("delivery failed")]
@@ -36,13 +37,21 @@ pub enum SinkError {
 }
 
 impl SinkError {
+    /// Keeps only the text and the action of the store's error, because the contract knows no store.
+    pub fn of_dead_letter_store(error: impl Failure) -> Self {
+        Self::DeadLetterStore {
+            reason: error.diagnosis(),
+            is_temporary: error.is_transient(),
+        }
+    }
+
     /// Whether this instance lost its right to write, because another instance took over or the broker timed it out.
     pub fn is_fenced(&self) -> bool {
         match self {
             Self::Kafka(error) => matches!(error, KafkaSinkError::Fenced { .. }),
             Self::Delivery(error) => error.kind == DeliveryErrorKind::Fenced,
             Self::Of { source, .. } => source.is_fenced(),
-            Self::Http(_) | Self::Lines(_) | Self::DeadLetterStore(_) | Self::Denied { .. } => false,
+            Self::Http(_) | Self::Lines(_) | Self::DeadLetterStore { .. } | Self::Denied { .. } => false,
         }
     }
 
@@ -53,7 +62,7 @@ impl SinkError {
             Self::Delivery(error) => error.kind == DeliveryErrorKind::Refused,
             Self::Of { source, .. } => source.is_access_denied(),
             Self::Http(_) => true,
-            Self::Lines(_) | Self::DeadLetterStore(_) | Self::Denied { .. } => false,
+            Self::Lines(_) | Self::DeadLetterStore { .. } | Self::Denied { .. } => false,
         }
     }
 

@@ -4,7 +4,6 @@
 //! that for a target that answers requests, and [`writer_thread`] for a target with blocking writes.
 
 mod contract;
-pub mod dead_letter_store;
 pub mod engine;
 mod error;
 pub mod json_line;

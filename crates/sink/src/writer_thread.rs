@@ -7,7 +7,7 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
-use tailpost_clients::backoff::Backoff;
+use tailpost_config::backoff::Backoff;
 use tailpost_core::acks::{Acks, Seq};
 use tailpost_core::delivery::{DeliveryError, DeliveryErrorKind};
 use tailpost_core::record::Record;

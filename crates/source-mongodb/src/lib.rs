@@ -46,7 +46,8 @@ use tailpost_source::table_coverage::renamed_outboxes::{RenamedOutboxes, Renamed
 use tailpost_source::{
     LogChannel, PipelineIdentity, RecoveryOverride, SourceError, SourceOptions, TableCoverageReport,
 };
-use tailpost_stores::checkpoints::lock::{CheckpointLock, LockState};
+use tailpost_state::{CheckpointLock, LockState};
+use tailpost_stores::checkpoints::lock::request_checkpoint_lock;
 use tokio::sync::watch;
 
 /// The error is a text for the user.
@@ -115,7 +116,7 @@ async fn connect_and_lock(
     let compare = |saved| Box::pin(reject_foreign_checkpoint(&server, config, identity, recovery, saved));
     identity.check_checkpoint_owner_once(log, compare).await?;
     if lock.is_none() {
-        *lock = identity.pipeline().and_then(CheckpointLock::request);
+        *lock = identity.pipeline().and_then(request_checkpoint_lock);
     }
     let Some(lock) = lock else { return Ok(server) };
     let mut state = lock.wait_for(|_| true).await;

@@ -8,7 +8,7 @@ use tailpost_core::report::finding::Finding;
 use tailpost_core::report::{Failure, diagnosis};
 use tailpost_source::contract::{DatabaseLeftovers, OwnershipEvidence};
 use tailpost_source::{PipelineIdentity, PositionOrTraces, RecoveryOverride, SourceError};
-use tailpost_stores::checkpoints::lock::CheckpointLock;
+use tailpost_stores::checkpoints::lock::request_checkpoint_lock;
 
 use super::collections::compare_with_selection;
 use super::error::KEEP_OPLOG;
@@ -147,7 +147,7 @@ pub(crate) async fn find_objects_to_remove(
             saved.clone(),
         )
         .await?;
-        if let Some(lock) = evidence.identity.pipeline().and_then(CheckpointLock::request) {
+        if let Some(lock) = evidence.identity.pipeline().and_then(request_checkpoint_lock) {
             is_running = lock.is_held_by_other().await.map_err(MongodbError::Lock)?;
         }
     }

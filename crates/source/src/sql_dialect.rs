@@ -1,7 +1,7 @@
 //! Quotes names and texts for SQL.
 
 use postgres_protocol::escape::{escape_identifier, escape_literal};
-use tailpost_clients::mysql::quote_string_literal;
+use tailpost_core::report::sql::quote_mysql_literal;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SqlDialect {
@@ -14,7 +14,7 @@ impl SqlDialect {
         match self {
             Self::Postgres => escape_literal(text),
             // The connection's SQL mode lets a backslash escape.
-            Self::Mysql => quote_string_literal(text),
+            Self::Mysql => quote_mysql_literal(text),
         }
     }
 

@@ -8,13 +8,13 @@ use tailpost_config::Pipeline;
 use tailpost_core::delivery::DeliveryError;
 use tailpost_core::report::Failure;
 use tailpost_core::report::leftover::{Leftover, LeftoverKind, ReasonToKeep};
+use tailpost_state::state_files::{StateFileKind, pipeline_of_settled_file};
 
 use super::checkpoints::kafka::{KafkaStore, WrittenBy};
 use super::checkpoints::location::{CheckpointLocation, kafka_store};
 use super::checkpoints::{CheckpointError, CheckpointOwner, Document};
 use super::delivered::storage::NoteStorage;
 use super::shared::SharedStoreClient;
-use super::state_files::{StateFileKind, pipeline_of_settled_file};
 use crate::earlier_runs::folder::try_read_checkpoint;
 
 pub enum StoreRemoval {

@@ -25,7 +25,8 @@ use tailpost_observe::logs::LogFormat;
 use tailpost_processors::ProcessorChain;
 use tailpost_source::contract::FirstStart;
 use tailpost_source::{PipelineIdentity, PositionOrTraces};
-use tailpost_stores::earlier_runs::EarlierRunSearch;
+use tailpost_state::earlier_runs::EarlierRunSearch;
+use tailpost_stores::earlier_runs::StoredTraces;
 use tailpost_stores::{audit, checkpoints, dead_letters, delivered, sequences, shared};
 use tokio::time::timeout;
 
@@ -96,6 +97,7 @@ pub(super) fn run(arguments: &CheckArguments) -> ExitCode {
             pipeline: file.pipeline.clone(),
             state_dir: arguments.pipelines.state_dir().to_owned(),
             neighbours: Arc::clone(&neighbours),
+            reader: &StoredTraces,
         };
         let identity = PipelineIdentity::for_check(traces, file.path.clone()).with_first_start_judge(judge_first_start);
         let mut checked = runtime.block_on(async {

@@ -29,8 +29,8 @@ use replay::DlqReplayArguments;
 use tailpost_config::Pipeline;
 use tailpost_core::report::Failure;
 use tailpost_observe::logs::LogFormat;
+use tailpost_state::StateFileKind;
 use tailpost_stores::dead_letters::{DeadLetterId, given_up};
-use tailpost_stores::state_files::StateFileKind;
 
 use super::shared::pipeline_choice::OnePipelineArguments;
 use crate::cli::shared::output;

@@ -7,10 +7,10 @@ use std::sync::Arc;
 use tailpost_config::{CheckpointTopic, Pipeline};
 use tailpost_core::position::Checkpoint;
 use tailpost_core::report::{Diagnosis, Failure};
+use tailpost_state::StateFileKind;
 use tailpost_stores::checkpoints::file::FileStore;
 use tailpost_stores::checkpoints::kafka::WrittenBy;
 use tailpost_stores::checkpoints::{CheckpointError, CheckpointLocation, CheckpointOwner, CheckpointStore, Document};
-use tailpost_stores::state_files::StateFileKind;
 
 use super::error::PositionError;
 use super::{CheckpointArguments, StoreKind};

@@ -6,10 +6,9 @@ use std::time::Duration;
 
 use tailpost_config::{CommitPolicy, DeadLetterStorage, LoadedPipeline};
 use tailpost_core::report::Failure;
+use tailpost_factories::pipeline::{RunOptions, run_pipeline};
 use tailpost_facts::{Outputs, PipelineHandles, PlannedGiveUp};
 use tailpost_observe::give_up::{GiveUp, GivenUp};
-use tailpost_relay::supervisor;
-use tailpost_relay::supervisor::RunOptions;
 use tailpost_source::{ReadAhead, RecoveryOverride};
 use tailpost_stores::checkpoints::{CheckpointError, read_saved_position};
 use tailpost_stores::dead_letters::given_up::with_given_up_events_store;
@@ -116,7 +115,7 @@ pub(super) async fn run_pipeline_to_give_up_event(
     };
     tokio::select! {
         biased; // a finished run has logged its own failure, and a standby instance has written nothing
-        _ = Box::pin(supervisor::run(pipeline, file.path, options, Arc::clone(&handles), stop)) => {}
+        _ = Box::pin(run_pipeline(pipeline, file.path, options, Arc::clone(&handles), stop)) => {}
         () = wait_until_pipeline_is_standby(&handles) => return Err(StoppedGiveUpError::Running),
     }
     if plan.lock_position_after_event().is_none() {

@@ -23,14 +23,15 @@ use tailpost_group::leftovers::ControlTopic;
 use tailpost_readers::unpublished::read_batches_to_log_end;
 use tailpost_source::contract::{DatabaseRemovalStep, NeighbourPipeline, OwnershipEvidence};
 use tailpost_source::{PipelineIdentity, SourceError};
+use tailpost_state::StateFileKind;
+use tailpost_state::earlier_runs::EarlierRunSearch;
 use tailpost_stores::checkpoints::{CheckpointError, read_saved_position};
 use tailpost_stores::dead_letters::DeadLetterCounter;
 use tailpost_stores::dead_letters::access::delete_all_dead_letters;
 use tailpost_stores::dead_letters::given_up::with_given_up_events_store;
-use tailpost_stores::earlier_runs::{EarlierRunSearch, PipelinePresence};
+use tailpost_stores::earlier_runs::{PipelinePresence, StoredTraces};
 use tailpost_stores::leftovers;
 use tailpost_stores::leftovers::StoreRemoval;
-use tailpost_stores::state_files::StateFileKind;
 use tokio::task::block_in_place;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
@@ -204,6 +205,7 @@ impl<'a> RemovalPlan<'a> {
             pipeline: pipeline.clone(),
             state_dir: state_dir.to_owned(),
             neighbours: [].into(),
+            reader: &StoredTraces,
         };
         let traces = Box::pin(search.find_earlier_runs()).await;
         let evidence = OwnershipEvidence {

@@ -21,6 +21,7 @@ use tailpost_core::position::RecoveryFlag;
 use tailpost_core::report::error_text::error_chain;
 use tailpost_core::report::shell::pipeline_arguments;
 use tailpost_core::report::{Diagnosis, diagnosis, log_failure};
+use tailpost_factories::pipeline::RunOptions;
 use tailpost_group::{GroupCluster, GroupMembership};
 use tailpost_observe::http;
 use tailpost_observe::http::{ControlAccess, EndpointState};
@@ -28,7 +29,6 @@ use tailpost_observe::logs::LogFormat;
 use tailpost_observe::metrics::MetricPrefix;
 use tailpost_observe::ready::{MaxDeadLetters, MaxLag, ReadinessLimits};
 use tailpost_otlp::{CollectorEndpoint, DispatchLogExporters, OtlpError, TraceExporter};
-use tailpost_relay::supervisor::RunOptions;
 use tailpost_source::{GivenFlag, ReadAhead};
 use tokio_util::sync::CancellationToken;
 

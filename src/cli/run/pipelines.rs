@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use tailpost_config::{CommitPolicy, LoadedPipeline, Pipeline};
 use tailpost_core::report::{Diagnosis, Failure, log_failure};
+use tailpost_factories::pipeline::{RunOptions, run_pipeline};
 use tailpost_facts::{Obstacle, Outputs, RequiredAccess, State};
 use tailpost_group::GroupChannels;
 use tailpost_observe::pipeline_registry::{InvalidFile, PipelineRegistry, ReloadReport};
@@ -12,8 +13,7 @@ use tailpost_observe::ready::MaxDeadLetters;
 use tailpost_observe::status::PipelineStatus;
 use tailpost_otlp::{DispatchLogExporters, OtlpError, TraceExporter};
 use tailpost_readers::dev::{announce_dev_mode, run_dev_pipeline};
-use tailpost_relay::supervisor;
-use tailpost_relay::supervisor::{PipelineError, RunOptions};
+use tailpost_relay::supervisor::PipelineError;
 use tailpost_source::RecoveryOverride;
 use tailpost_stores::dead_letters::notifier::create_notices_for_webhook;
 use tailpost_stores::earlier_runs::PipelinePresence;
@@ -252,8 +252,7 @@ impl RunningPipelines {
             self.tasks
                 .spawn(run_dev_pipeline(settings, file, options.state_dir, handles, stop))
         } else {
-            self.tasks
-                .spawn(supervisor::run(settings, file, options, handles, stop))
+            self.tasks.spawn(run_pipeline(settings, file, options, handles, stop))
         };
         pipeline.task = Some(task.id());
     }

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use tailpost_clients::backoff::retry_delay;
 use tailpost_config::BackoffConfig;
+use tailpost_config::backoff::retry_delay;
 use tailpost_facts::{Fact, PipelineHandles};
 use tokio::time::Instant;
 

@@ -10,7 +10,7 @@ use tailpost_config::pipeline_names::{NamedPipelineFile, list_files_with_pipelin
 use tailpost_config::{LoadedPipeline, Pipeline, ProcessEnvironment};
 use tailpost_core::report::Failure;
 use tailpost_core::report::shell::pipeline_arguments;
-use tailpost_stores::earlier_runs::{OneLineStateFile, StateFileKind};
+use tailpost_state::{OneLineStateFile, StateFileKind};
 
 use super::image_folders::{PIPELINES_FOLDER, with_mounted_file};
 

@@ -2,9 +2,9 @@
 
 use futures_util::future::BoxFuture;
 use tailpost_config::MysqlDsn;
+use tailpost_core::report::sql::quote_mysql_literal;
 
 use super::client::MysqlClient;
-use super::quote_string_literal;
 use crate::tls;
 
 /// The account of the DSN's user, as `'user'@'host'`. Only the server knows its host part. `None` if no login works.
@@ -22,7 +22,7 @@ pub fn query_user_at_host(dsn: &MysqlDsn) -> BoxFuture<'_, Option<String>> {
             client.close().await;
             let account = rows.ok()?.pop()?.pop()??;
             let (user, host) = account.rsplit_once('@')?;
-            return Some(format!("{}@{}", quote_string_literal(user), quote_string_literal(host)));
+            return Some(format!("{}@{}", quote_mysql_literal(user), quote_mysql_literal(host)));
         }
         None
     })

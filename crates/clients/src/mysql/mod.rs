@@ -21,8 +21,3 @@ pub fn strip_mariadb_prefix(version: &str) -> &str {
     let plain = version.strip_prefix("5.5.5-");
     plain.filter(|plain| plain.contains("MariaDB")).unwrap_or(version)
 }
-
-/// Quotes a text for a connection with backslash escapes. Unlike a converted text, a literal takes the column's collation.
-pub fn quote_string_literal(text: &str) -> String {
-    format!("'{}'", text.replace('\\', "\\\\").replace('\'', "''"))
-}

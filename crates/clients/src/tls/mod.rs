@@ -84,12 +84,6 @@ pub fn is_tls_protocol_error(error: &io::Error) -> bool {
     error.get_ref().is_some_and(|inner| inner.is::<rustls::Error>())
 }
 
-/// Whether a message quotes rustls about a refused certificate. The libraries for queues pass on only the text.
-pub fn mentions_certificate_refusal(text: &str) -> bool {
-    let alert = text.split_once("received fatal alert: ").map_or("", |(_, alert)| alert);
-    text.contains("invalid peer certificate") || alert.contains("Certificate") || alert.starts_with("UnknownCA")
-}
-
 /// Whether one side of a TLS connection has refused the other, by this error or by one of its causes.
 pub fn is_caused_by_tls_refusal(error: &(dyn std::error::Error + 'static)) -> bool {
     // An I/O error does not name its inner error as its source.

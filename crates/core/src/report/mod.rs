@@ -13,6 +13,7 @@ pub mod log_throttle;
 pub mod nested;
 pub mod plural;
 pub mod shell;
+pub mod sql;
 
 pub use tailpost_macros::{Failure, diagnosis};
 

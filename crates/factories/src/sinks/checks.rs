@@ -41,7 +41,7 @@ pub fn check_sink_setup<'a>(
 }
 
 /// Logs the warnings of `tailpost check` about the sinks. The Kafka sink warns of a topic at its first record.
-pub fn warn_of_risky_settings(pipeline: Pipeline) -> BoxFuture<'static, ()> {
+pub(crate) fn warn_of_risky_settings(pipeline: Pipeline) -> BoxFuture<'static, ()> {
     Box::pin(async move {
         for pipeline in Vec::from_iter(pipeline.single_sink_pipelines()) {
             if let config::SinkConfig::Queue(queue) = &pipeline.sink {

@@ -5,29 +5,26 @@ mod checks;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-pub use checks::{check_sink_setup, warn_of_risky_settings};
+pub use checks::check_sink_setup;
+pub(crate) use checks::warn_of_risky_settings;
 use tailpost_config::{ErrorPolicy, Pipeline, QueueTarget};
 use tailpost_core::acks::{Acks, Seq};
 use tailpost_core::dead_letter::DeadLetter;
+use tailpost_core::delivery::DeliveryError;
 use tailpost_core::record::outgoing::OutgoingRecord;
+use tailpost_core::report::Failure;
 use tailpost_facts::{Obstacle, SinkHandles};
-use tailpost_sink::dead_letter_store::DeadLetterWriter;
 use tailpost_sink::engine::EngineSink;
-use tailpost_sink::writer_thread::WriterThreadHandle;
+use tailpost_sink::writer_thread::{BlockingWriter, WriterThreadHandle};
 use tailpost_sink::{ExactlyOnce, ReturnedRecord, Sink, SinkError};
 use tailpost_sink_file::{FileLineWriter, StdoutLineWriter};
 use tailpost_sink_kafka::parts::build_kafka_sink_parts;
 use tailpost_sink_kafka::{KafkaSink, KafkaSinkParts, UnknownTopicPolicy};
 use tailpost_sink_queues::{RedisExactlyOnceSink, RedisTransactionParts, StreamsToTrim};
-use tailpost_stores::dead_letters::DeadLetterLocation;
+use tailpost_stores::dead_letters::{DeadLetterLocation, DeadLetterWriter};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use {tailpost_config as config, tailpost_sink_http as http, tailpost_sink_queues as queues};
-
-/// Whether the sink can acknowledge a record long before the records that were sent earlier.
-pub fn acks_in_any_order(sink: &config::SinkConfig) -> bool {
-    sink.ordering().is_some()
-}
 
 /// The settings from which a pipeline's sink is created for each session.
 pub struct SinkFactory {
@@ -125,7 +122,9 @@ impl SinkFactory {
     /// A configured file or client cannot be opened or set up.
     pub fn create_sink(&self, acks: Acks, handles: &Arc<SinkHandles>) -> Result<AnySink, SinkError> {
         let store = match &self.letters {
-            Some((location, pipeline)) => DeadLetterWriter::open(location, pipeline)?,
+            Some((location, pipeline)) => {
+                DeadLetterWriter::open(location, pipeline).map_err(SinkError::of_dead_letter_store)?
+            }
             None => None,
         };
         self.create_sink_with_store(store, acks, handles)
@@ -141,42 +140,54 @@ impl SinkFactory {
         handles.obstacles.set(Obstacle::Sink, None);
         let of_target = acks.clone();
         let shown = Arc::clone(handles);
-        let target = match &self.target {
-            TargetParts::Kafka(parts) => {
-                AnyTarget::Kafka(Box::new(KafkaSink::new(parts.as_ref().clone(), of_target, shown)?))
-            }
-            TargetParts::Http(config) => AnyTarget::Engine(http::start(config, self.on_rejected, of_target, shown)?),
-            TargetParts::Queue(config, topics, streams_to_trim) => AnyTarget::Engine(queues::start(
-                config,
-                self.on_rejected,
-                topics,
-                streams_to_trim,
-                of_target,
-                shown,
-            )),
-            // This sink stores its dead letters itself, so that it can do so before each commit.
-            TargetParts::RedisExactlyOnce(parts) => AnyTarget::RedisExactlyOnce(Box::new(RedisExactlyOnceSink::new(
-                Arc::clone(parts),
-                store.take(),
-                of_target,
-            ))),
-            TargetParts::File(path) => {
-                AnyTarget::Thread(WriterThreadHandle::start(FileLineWriter::open(path)?, of_target, shown))
-            }
-            TargetParts::Stdout => {
-                AnyTarget::Thread(WriterThreadHandle::start(StdoutLineWriter::default(), of_target, shown))
-            }
-            TargetParts::Shown(closed) => AnyTarget::Thread(WriterThreadHandle::start(
-                StdoutLineWriter::for_tail_command(closed.clone()),
-                of_target,
-                shown,
-            )),
-        };
+        let target =
+            match &self.target {
+                TargetParts::Kafka(parts) => {
+                    AnyTarget::Kafka(Box::new(KafkaSink::new(parts.as_ref().clone(), of_target, shown)?))
+                }
+                TargetParts::Http(config) => {
+                    let started = http::start(config, self.on_rejected, of_target, shown);
+                    AnyTarget::Engine(started.map_err(|error| SinkError::Http(error.diagnosis()))?)
+                }
+                TargetParts::Queue(config, topics, streams_to_trim) => AnyTarget::Engine(queues::start(
+                    config,
+                    self.on_rejected,
+                    topics,
+                    streams_to_trim,
+                    of_target,
+                    shown,
+                )),
+                // This sink stores its dead letters itself, so that it can do so before each commit.
+                TargetParts::RedisExactlyOnce(parts) => AnyTarget::RedisExactlyOnce(Box::new(
+                    RedisExactlyOnceSink::new(Arc::clone(parts), store.take(), of_target),
+                )),
+                TargetParts::File(path) => {
+                    AnyTarget::Thread(WriterThreadHandle::start(FileLineWriter::open(path)?, of_target, shown))
+                }
+                TargetParts::Stdout => {
+                    AnyTarget::Thread(WriterThreadHandle::start(StdoutLineWriter::default(), of_target, shown))
+                }
+                TargetParts::Shown(closed) => AnyTarget::Thread(WriterThreadHandle::start(
+                    StdoutLineWriter::for_tail_command(closed.clone()),
+                    of_target,
+                    shown,
+                )),
+            };
         Ok(AnySink {
             target,
             dev_acks: None,
-            dead_letter_store: store.map(|store| WriterThreadHandle::start(store, acks, Arc::clone(handles))),
+            dead_letter_store: store
+                .map(|store| WriterThreadHandle::start(DeadLetterTarget(store), acks, Arc::clone(handles))),
         })
+    }
+}
+
+/// The store of dead letters, as the target of a writer thread.
+struct DeadLetterTarget(DeadLetterWriter);
+
+impl BlockingWriter<DeadLetter> for DeadLetterTarget {
+    fn write(&mut self, dead_letters: &[DeadLetter]) -> Result<(), DeliveryError> {
+        self.0.write(dead_letters)
     }
 }
 

@@ -150,7 +150,7 @@ pub fn marks_of(pipeline: &Pipeline, state_dir: &Path) -> Option<MarksContext> {
 }
 
 /// `None` if the pipeline has no cleanup.
-pub fn cleanup_with_notes(
+pub(crate) fn cleanup_with_notes(
     pipeline: &Pipeline,
     state_dir: &Path,
     handles: &Arc<PipelineHandles>,

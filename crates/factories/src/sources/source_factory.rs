@@ -11,7 +11,7 @@ use tailpost_source::contract::{AcceptedGapEnd, LookedAhead, StreamRequest};
 use tailpost_source::{
     LogChannel, PipelineIdentity, RecoveryOverride, SourceError, SourceOptions, TableCoverageReport,
 };
-use tailpost_stores::checkpoints::lock::CheckpointLock;
+use tailpost_state::CheckpointLock;
 
 use super::{Database, rows_of};
 

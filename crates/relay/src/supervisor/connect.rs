@@ -4,8 +4,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tailpost_clients::backoff::Backoff;
 use tailpost_config::BackoffConfig;
+use tailpost_config::backoff::Backoff;
 use tailpost_core::report::{Diagnosis, Failure, RecoveryAction, log_failure};
 use tailpost_facts::{Fact, PipelineHandles, PipelinePart, RequiredAccess, State};
 use tailpost_source::{LogChannel, RecoveryOverride, SourceError, SourceOptions};

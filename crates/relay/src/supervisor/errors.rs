@@ -37,7 +37,7 @@ pub enum PipelineError {
 impl PipelineError {
     /// The line for the log and the status. It has no data of an event, so it says where to see the event of a halt.
     /// `needs_store` says that `give-up` works only with `spec.dead_letter`, which is not set.
-    pub(super) fn describe_for_operator(&self, pipeline: &str, state_dir: &Path, needs_store: bool) -> Diagnosis {
+    pub fn describe_for_operator(&self, pipeline: &str, state_dir: &Path, needs_store: bool) -> Diagnosis {
         let halt = match self {
             Self::Halted(halt) if !halt.is_setup_error() => halt,
             _ => return self.diagnosis(),

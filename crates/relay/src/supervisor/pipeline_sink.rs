@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use tailpost_config::{CommitPolicy, Pipeline, SinkConfig};
 use tailpost_core::report::Failure;
-use tailpost_factories::sinks::acks_in_any_order;
 use tailpost_facts::{PipelineHandles, RequiredAccess, SinkHandles};
 use tailpost_processors::DeadLetterBuilder;
 use tailpost_sink::{KafkaSinkError, SinkError};
@@ -110,7 +109,7 @@ impl PipelineSink {
             counted: 0,
             overtakable,
             is_only_sink: false,
-            acks_in_any_order: acks_in_any_order(&pipeline.sink),
+            acks_in_any_order: pipeline.sink.ordering().is_some(),
         }
     }
 }

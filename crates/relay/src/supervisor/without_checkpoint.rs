@@ -5,13 +5,10 @@ use std::sync::Arc;
 use tailpost_config::Pipeline;
 use tailpost_core::position::Checkpoint;
 use tailpost_facts::PipelineHandles;
-use tailpost_source::RecoveryOverride;
-use tailpost_stores::audit::AuditHandle;
 use tailpost_stores::checkpoints::{CheckpointError, CheckpointStore};
 use tokio_util::sync::CancellationToken;
 
 use super::parts::PartsFactory;
-use super::pipeline_sink::PipelineSink;
 use super::{PipelineError, Supervisor};
 
 /// Runs a pipeline that has no audit log, and whose parts store no position. With `once`, it ends at the end of the log.
@@ -23,14 +20,8 @@ pub async fn run_without_checkpoint(
     stop: CancellationToken,
 ) -> Result<(), PipelineError> {
     let supervisor = Supervisor {
-        parts: Arc::new(parts),
-        sinks: PipelineSink::all_from_pipeline(&pipeline, handles),
-        pipeline,
         once,
-        recovery: RecoveryOverride::Nothing,
-        audit: AuditHandle::default(),
-        handles: Arc::clone(handles),
-        stop,
+        ..Supervisor::new(parts, pipeline, handles, stop)
     };
     supervisor.run().await
 }

@@ -5,8 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use tailpost_clients::backoff::retry_delay;
-use tailpost_clients::tls;
+use tailpost_config::backoff::retry_delay;
 use tailpost_config::syntax::quantity::format_duration;
 use tailpost_config::{ErrorPolicy, RetryConfig};
 use tailpost_core::acks::{Acks, RefusalReport, Seq};
@@ -28,7 +27,7 @@ use super::outage::OutageEvidence;
 use super::pause::TargetPause;
 use super::requeue::requeue_later_records_of_key;
 use super::retried::{RetriedJob, RetriedJobs};
-use super::verdict::{AttemptFailure, AttemptVerdicts, DeliveryVerdict};
+use super::verdict::{AttemptFailure, AttemptVerdicts, DeliveryVerdict, mentions_certificate_refusal};
 use super::{ConcurrencyLimit, EngineSettings, TargetClient, retry_limits};
 
 /// If attempts are unlimited, a failing batch is split into single events after this many attempts.
@@ -413,7 +412,7 @@ impl<C: TargetClient> Dispatcher<C> {
                 why,
                 how: AttemptFailure::Unreached | AttemptFailure::Cut,
                 ..
-            } if tls::mentions_certificate_refusal(why.cause()) => {
+            } if mentions_certificate_refusal(why.cause()) => {
                 DeliveryVerdict::retry_later(AttemptFailure::Certificate, why.without_remedies())
             }
             verdict => verdict,

@@ -41,7 +41,7 @@ fn merge_retry_overrides(sink: &RetryConfig, own: RetryOverrides) -> RetryConfig
 
 #[cfg(test)]
 mod tests {
-    use tailpost_clients::backoff::retry_delay;
+    use tailpost_config::backoff::retry_delay;
 
     use super::*;
 

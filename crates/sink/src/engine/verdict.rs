@@ -240,3 +240,9 @@ impl AttemptFailure {
         }
     }
 }
+
+/// Whether a message quotes rustls about a refused certificate. The libraries for queues pass on only the text.
+pub(super) fn mentions_certificate_refusal(text: &str) -> bool {
+    let alert = text.split_once("received fatal alert: ").map_or("", |(_, alert)| alert);
+    text.contains("invalid peer certificate") || alert.contains("Certificate") || alert.starts_with("UnknownCA")
+}

@@ -8,7 +8,7 @@ use tailpost_source::RecoveryOverride;
 use tailpost_source::ownership::{
     ApprovedStart, EarlierRun, EarlierRuns, IdentityLocks, PipelineIdentity, START_OF_OTHER_SERVER, judge_earlier_runs,
 };
-use tailpost_stores::earlier_runs::EarlierRunTrace;
+use tailpost_state::earlier_runs::EarlierRunTrace;
 
 use super::binlog_mismatch::{find_binlog_mismatch, next_transaction};
 use super::setup::plan_start;

@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 use tailpost_clients::mysql::client::MysqlClient;
-use tailpost_clients::mysql::quote_string_literal;
+use tailpost_core::report::sql::quote_mysql_literal;
 use tailpost_table_access::TableDescription;
 
 use crate::error::MysqlError;
@@ -27,7 +27,7 @@ impl TableSwapDetector {
     pub(crate) async fn begin(client: &mut MysqlClient, tables: &[&TableDescription]) -> Result<Self, MysqlError> {
         let mut watch = Self::default();
         for (number, table) in tables.iter().enumerate().filter(|_| tables.len() <= MAX_PREPARED) {
-            let probe = quote_string_literal(&format!("SELECT 1 FROM {} LIMIT 0", table.quoted));
+            let probe = quote_mysql_literal(&format!("SELECT 1 FROM {} LIMIT 0", table.quoted));
             client
                 .query(ACTION, &format!("PREPARE table{number} FROM {probe}"))
                 .await?;

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use tailpost_config::PostgresSourceConfig;
 use tailpost_core::position::ReaderIdentity;
-use tailpost_stores::earlier_runs::{EarlierRunTrace, TraceOrigin};
+use tailpost_state::earlier_runs::{EarlierRunTrace, TraceOrigin};
 
 use crate::connection::control::{ControlConnection, column_value, quote_identifier, quote_literal};
 use crate::error::PostgresError;

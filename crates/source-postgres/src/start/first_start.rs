@@ -13,7 +13,7 @@ use tailpost_core::report::{Failure, RecoveryAction, diagnosis};
 use tailpost_facts::SourceHandle;
 use tailpost_source::SourceError;
 use tailpost_source::ownership::waiting_rows::StartPoint;
-use tailpost_stores::earlier_runs::StateFileKind;
+use tailpost_state::StateFileKind;
 use tokio::time::{sleep, timeout};
 
 use super::ownership::{SlotAdmission, SlotOwnershipCheck};

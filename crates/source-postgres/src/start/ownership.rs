@@ -13,7 +13,8 @@ use tailpost_source::RecoveryOverride;
 use tailpost_source::ownership::{
     ApprovedStart, EarlierRuns, IdentityLocks, LockHolder, OwnerEvidence, PipelineIdentity, RECHECK_DELAY,
 };
-use tailpost_stores::earlier_runs::{EarlierRunTrace, StateFileKind};
+use tailpost_state::StateFileKind;
+use tailpost_state::earlier_runs::EarlierRunTrace;
 use tokio::time::sleep;
 
 use super::decision::{BusySlot, SlotEvidence, SlotRules, start_in_slot};

@@ -4,7 +4,7 @@ use async_trait::async_trait;
 use tailpost_config::Pipeline;
 use tailpost_core::position::Checkpoint;
 use tailpost_core::report::leftover::Leftover;
-use tailpost_stores::earlier_runs::EarlierRunTrace;
+use tailpost_state::earlier_runs::EarlierRunTrace;
 
 use crate::{PipelineIdentity, SourceError};
 

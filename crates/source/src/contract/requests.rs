@@ -5,7 +5,7 @@ use std::sync::{Arc, OnceLock};
 use tailpost_core::event::{SelectedAs, UnreadableReason};
 use tailpost_core::position::{BinlogCoordinates, ClusterTime};
 use tailpost_core::report::finding::FindingLevel;
-use tailpost_stores::checkpoints::lock::CheckpointLock;
+use tailpost_state::CheckpointLock;
 
 use super::LookedAhead;
 use crate::{PipelineIdentity, SourceOptions, TableCoverageReport};

@@ -5,7 +5,6 @@ use std::time::Duration;
 use tailpost_core::delivery::DeliveryError;
 use tailpost_core::report::plural::{agree, count_of};
 use tailpost_core::report::{ACCOUNT, Diagnosis, Failure, RecoveryAction};
-use tailpost_schema_registry::RegistryError;
 
 use super::{Fault, GapKind, Remedies, SourceError};
 
@@ -177,10 +176,11 @@ pub enum TableError {
     Unseen { table: String },
     #[error("cannot use the delivery records")]
     Notes(#[source] DeliveryError),
-    #[error("cannot confirm the schema ids of delivered rows, in subject `{subject}`")]
+    #[error("cannot confirm the schema ids of delivered rows, in subject `{subject}`: {}", reason.cause())]
     SchemaIds {
         subject: String,
-        source: Box<RegistryError>,
+        reason: Diagnosis,
+        is_registry_unavailable: bool,
     },
     #[error("the partitions of `{table}` cannot be dropped: {}", reason.cause())]
     Partitions { table: String, reason: Diagnosis },

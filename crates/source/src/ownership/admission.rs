@@ -9,7 +9,7 @@ use tailpost_core::report::finding::Finding;
 use tailpost_core::report::{Diagnosis, diagnosis, log_failure};
 use tailpost_core::scope::Scope;
 use tailpost_facts::SourceHandle;
-use tailpost_stores::earlier_runs::EarlierRunTrace;
+use tailpost_state::earlier_runs::EarlierRunTrace;
 
 use super::decision::StartFacts;
 use super::recovery_flag::RecoveryFlagHistory;

@@ -7,7 +7,8 @@ use tailpost_core::position::{Checkpoint, ReaderIdentity, SlotIdentity};
 use tailpost_core::report::finding::Finding;
 use tailpost_core::report::shell::quote_for_shell;
 use tailpost_core::report::{Diagnosis, Failure, diagnosis};
-use tailpost_stores::earlier_runs::{EarlierRunTrace, OneLineStateFile, StateFileKind, TraceOrigin};
+use tailpost_state::earlier_runs::{EarlierRunTrace, TraceOrigin};
+use tailpost_state::{OneLineStateFile, StateFileKind};
 
 use super::{OwnerEvidence, PipelineIdentity, ReaderRole};
 use crate::error::{Remedies, RemedyKind};

@@ -35,7 +35,8 @@ use tailpost_core::report::log_failure;
 use tailpost_core::report::shell::pipeline_arguments;
 use tailpost_core::scope::Scope;
 use tailpost_facts::SourceHandle;
-use tailpost_stores::earlier_runs::{EarlierRunSearch, FoundTraces, StateFileKind};
+use tailpost_state::StateFileKind;
+use tailpost_state::earlier_runs::{EarlierRunSearch, FoundTraces};
 use tokio::time::timeout;
 use waiting_rows::FirstStartJudge;
 
@@ -203,8 +204,8 @@ impl PipelineIdentity {
 
     /// Reads the checkpoint without a claim; `None` if there is none, or if it cannot be read at once.
     pub async fn peek_checkpoint(&self) -> Option<Checkpoint> {
-        let peeking = Box::pin(self.role.context()?.traces.peek_position());
-        timeout(CHECKPOINT_PEEK_TIMEOUT, peeking).await.ok()?.ok()?
+        let peeking = self.role.context()?.traces.peek_position();
+        timeout(CHECKPOINT_PEEK_TIMEOUT, peeking).await.ok()?
     }
 
     pub fn name(&self) -> &str {

@@ -6,10 +6,11 @@ use std::collections::HashMap;
 use std::path::Path;
 
 use RecoveryOverride::{AcceptGap, FromSlot, Nothing};
+use futures_util::future::BoxFuture;
 use tailpost_config as config;
 use tailpost_core::position::{History, Lsn, Position, PostgresPosition, SlotIdentity};
 use tailpost_core::report::Failure;
-use tailpost_stores::earlier_runs::{EarlierRunTrace, TraceOrigin, TracedCheckpoint};
+use tailpost_state::earlier_runs::{EarlierRunTrace, TraceOrigin, TraceReader, TracedCheckpoint};
 
 use super::*;
 use crate::OwnershipError;
@@ -35,6 +36,24 @@ pub const MYSQL: Edit = (
     "postgres, config: {id: s, dsn: 'postgres://u@h/shop', slot: one, outbox: {prefixes",
     "mysql, config: {id: s, dsn: 'mysql://u@h/shop', start: latest, outbox: {tables",
 );
+
+/// Finds nothing, because each test passes its own checkpoint and traces.
+#[derive(Debug)]
+struct NoTraces;
+
+impl TraceReader for NoTraces {
+    fn find_traces<'a>(&self, _search: &'a EarlierRunSearch) -> BoxFuture<'a, FoundTraces> {
+        Box::pin(async { FoundTraces::default() })
+    }
+
+    fn peek_checkpoint<'a>(&self, _search: &'a EarlierRunSearch) -> BoxFuture<'a, Option<Checkpoint>> {
+        Box::pin(async { None })
+    }
+
+    fn read_checkpoint_file(&self, _path: &Path) -> Option<Checkpoint> {
+        None
+    }
+}
 
 /// A pipeline that is about to start. Its role is that of `check`, so it touches no file.
 pub struct Starter {
@@ -64,6 +83,7 @@ impl Starter {
             pipeline,
             state_dir: "state".into(),
             neighbours: ["sibling".to_owned()].into(),
+            reader: &NoTraces,
         };
         let mut identity = PipelineIdentity::for_check(search, path.to_owned());
         let flag = match recovery {

@@ -9,10 +9,10 @@ use std::sync::Arc;
 use tailpost_config as config;
 use tailpost_facts::trace::dispatch::DispatchQueue;
 use tailpost_otlp::{DispatchLogExporter, OtlpError};
+use tailpost_state::private_file;
 
 use super::entry::AuditEntry;
 use super::files::is_file_at_path;
-use crate::private_file;
 
 /// A destination for dispatch records. It receives audit entries in batches, in their order.
 pub(super) trait DispatchTarget: Send {

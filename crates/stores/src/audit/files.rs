@@ -4,7 +4,7 @@ use std::fs::{self, File, TryLockError};
 use std::io::{self, Read as _, Seek as _, SeekFrom};
 use std::path::{Path, PathBuf};
 
-use crate::atomic_file::parent_folder;
+use tailpost_state::atomic_file::parent_folder;
 
 /// Reads one line of a file, from offset `begin` up to the line break at offset `end`.
 pub(super) fn read_line(file: &mut File, begin: u64, end: u64) -> io::Result<Vec<u8>> {

@@ -8,10 +8,8 @@ use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use tailpost_core::position::{Checkpoint, Position};
-
-use crate::atomic_file;
-use crate::atomic_file::Survives;
-use crate::state_files::settled_file_path;
+use tailpost_state::atomic_file::{self, Survives};
+use tailpost_state::state_files::settled_file_path;
 
 /// The file that holds the furthest position up to which one sink's events were settled.
 #[derive(Debug)]

@@ -4,9 +4,9 @@ use std::path::Path;
 
 use tailpost_config::{DispatchOutputConfig, Pipeline};
 use tailpost_core::report::finding::Finding;
+use tailpost_state::disk::{PathRequirement, RequiredWritablePath};
 
 use super::files::path_with_suffix;
-use crate::disk::{PathRequirement, RequiredWritablePath};
 
 /// Checks the paths of the audit log and the dispatch records, without creating any file.
 pub fn check_audit_files(pipeline: &Pipeline, state_dir: &Path) -> Vec<Finding> {

@@ -8,11 +8,10 @@ use std::{fs, io};
 
 use serde::{Deserialize, Serialize};
 use tailpost_core::position::Checkpoint;
+use tailpost_state::atomic_file::{self, Survives};
+use tailpost_state::state_files::encode_for_file_name;
 
 use super::files::path_with_suffix;
-use crate::atomic_file;
-use crate::atomic_file::Survives;
-use crate::state_files::encode_for_file_name;
 
 /// The position and the audit lines of a commit that a sink is about to make.
 #[derive(Debug, Serialize, Deserialize)]

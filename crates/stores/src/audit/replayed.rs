@@ -6,12 +6,12 @@ use std::io::{self, Read as _, Write as _};
 use std::path::{Path, PathBuf};
 
 use tailpost_config::Pipeline;
+use tailpost_state::private_file;
 
 use super::entry::AuditEntry;
 use super::files::path_with_suffix;
 use super::log_file::AuditLogError;
 use super::shared_log::SharedAuditLog;
-use crate::private_file;
 
 /// Ends each whole line of the file. An audit line lacks its closing brace until it gets its place in the chain.
 const LINE_END: &[u8] = b"}\n";

@@ -8,7 +8,7 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use tailpost_clients::backoff::Backoff;
+use tailpost_config::backoff::Backoff;
 use tailpost_core::position::Checkpoint;
 use tailpost_core::report::{Failure, log_failure};
 use tailpost_facts::{Obstacle, PipelineHandles};

@@ -10,12 +10,11 @@ use std::{fs, io};
 use tailpost_core::position::Checkpoint;
 use tailpost_core::report::Failure;
 use tailpost_core::report::shell::{pipeline_arguments, quote_for_shell};
+use tailpost_state::StateFileKind;
+use tailpost_state::atomic_file::{self, Survives};
 
 use super::document::{Document, DocumentError, VERSION};
 use super::{AcceptedGapTracker, CheckpointError, CheckpointOwner, CheckpointStore};
-use crate::atomic_file;
-use crate::atomic_file::Survives;
-use crate::state_files::StateFileKind;
 
 /// Why the checkpoint file cannot be locked, read, saved or renamed.
 #[derive(Debug, thiserror::Error, Failure)]
@@ -107,13 +106,13 @@ impl FileStore {
             path: folder.to_owned(),
             source,
         };
-        crate::private_file::create_folder(folder).map_err(failed)?;
+        tailpost_state::private_file::create_folder(folder).map_err(failed)?;
         let path = StateFileKind::CheckpointLock.path(folder, pipeline);
         let failed = |source| FileStoreError::Lock {
             path: path.clone(),
             source,
         };
-        let lock = crate::private_file::open(&path, File::options().write(true)).map_err(failed)?;
+        let lock = tailpost_state::private_file::open(&path, File::options().write(true)).map_err(failed)?;
         match lock.try_lock() {
             Ok(()) => {}
             Err(TryLockError::WouldBlock) => {

@@ -27,10 +27,10 @@ use tailpost_config::{CheckpointConfig, Pipeline};
 use tailpost_core::position::Checkpoint;
 use tailpost_core::report::Failure;
 use tailpost_core::report::finding::Finding;
+use tailpost_state::StateFileKind;
+use tailpost_state::disk::{PathRequirement, RequiredWritablePath};
 
 use crate::audit::AuditLogError;
-use crate::disk::{PathRequirement, RequiredWritablePath};
-use crate::state_files::StateFileKind;
 
 /// Durable storage for one pipeline's checkpoint.
 pub trait CheckpointStore: Send + 'static {

@@ -7,6 +7,7 @@ use tailpost_config::{DeadLetterFile, KafkaConfig, Pipeline};
 use tailpost_core::delivery::DeliveryError;
 use tailpost_core::report::Failure;
 use tailpost_facts::DeadLetterCounts;
+use tailpost_state::StateFileKind;
 
 use super::shared::RememberedCounts;
 use super::store::FileCounter;
@@ -16,7 +17,6 @@ use super::{
     topic,
 };
 use crate::shared;
-use crate::state_files::StateFileKind;
 
 /// The maximum number of dead letters that are counted in a Kafka topic. This limit bounds the memory.
 const MAX_IN_TOPIC: usize = 1_000_000;

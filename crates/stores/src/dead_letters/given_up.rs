@@ -4,8 +4,7 @@ use std::path::Path;
 
 use tailpost_config::pipeline::UnmaskedDeadLetter;
 use tailpost_config::{DeadLetterConfig, DeadLetterFile, DeadLetterStorage, OversizedDeadLetter, Pipeline};
-
-use crate::state_files::StateFileKind;
+use tailpost_state::StateFileKind;
 
 /// The pipeline with the file of given-up events as its store for dead letters. The error policies stay.
 pub fn with_given_up_events_store(pipeline: Pipeline) -> Pipeline {

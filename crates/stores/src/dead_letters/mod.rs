@@ -10,6 +10,7 @@ mod selection;
 mod shared;
 mod store;
 mod topic;
+mod writer;
 
 use std::fmt;
 use std::path::Path;
@@ -23,10 +24,10 @@ pub use store::{DeadLetterStore, DeadLetterStoreError};
 use tailpost_config::Pipeline;
 use tailpost_core::dead_letter::StoredDeadLetter;
 use tailpost_core::report::finding::Finding;
+use tailpost_state::disk::RequiredWritablePath;
 pub use topic::replay_marker_record;
 pub(crate) use topic::{DeadLetterTopicError, EventHeaderNames};
-
-use crate::disk::RequiredWritablePath;
+pub use writer::DeadLetterWriter;
 
 /// Checks that the pipeline's dead-letter file can be written, without creating it. Returns `None` if the pipeline has
 /// no such file.

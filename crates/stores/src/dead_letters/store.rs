@@ -19,11 +19,11 @@ use tailpost_config::DeadLetterFile;
 use tailpost_core::record::{Header, HeaderList};
 use tailpost_core::report::Failure;
 use tailpost_facts::DeadLetterCounts;
+use tailpost_state::atomic_file::parent_folder;
+use tailpost_state::private_file;
 use tailpost_time::calendar::format_rfc3339_millis;
 
 use super::{DeadLetterId, LastReplay, ListedDeadLetter, StoredDeadLetter};
-use crate::atomic_file::parent_folder;
-use crate::private_file;
 
 /// The schema version of the dead-letter file, stored as SQLite's `user_version`.
 const VERSION: i64 = 1;

@@ -6,13 +6,12 @@ use std::{fs, io};
 use tailpost_config::{CheckpointConfig, Pipeline};
 use tailpost_core::delivery::DeliveryError;
 use tailpost_core::report::{Diagnosis, diagnosis};
+use tailpost_state::StateFileKind;
+use tailpost_state::atomic_file::{self, Survives};
 
 use super::note::NoteId;
 use super::topic::DeliveryNoteTopic;
-use crate::atomic_file;
-use crate::atomic_file::Survives;
 use crate::shared::{DocumentCollection, SharedStoreClient};
-use crate::state_files::StateFileKind;
 
 pub enum NoteStorage {
     /// A directory with one file for each note.

@@ -7,12 +7,11 @@ use std::time::Duration;
 use tailpost_config::Pipeline;
 use tailpost_core::position::Checkpoint;
 use tailpost_core::report::{diagnosis, log_failure};
+use tailpost_state::StateFileKind;
+use tailpost_state::atomic_file::{self, Survives};
 use tokio::time::Instant;
 
-use crate::atomic_file;
-use crate::atomic_file::Survives;
 use crate::checkpoints::{CheckpointError, CheckpointOwner, CheckpointStore};
-use crate::state_files::StateFileKind;
 
 /// How old the copy may get while the pipeline runs.
 const COPY_INTERVAL: Duration = Duration::from_secs(10);

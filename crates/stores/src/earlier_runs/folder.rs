@@ -4,10 +4,11 @@ use std::path::Path;
 use std::{fs, io};
 
 use tailpost_core::report::diagnosis;
+use tailpost_state::earlier_runs::{EarlierRunSearch, EarlierRunTrace, FoundTraces, TraceOrigin};
+use tailpost_state::state_files::{StateFileKind, pipeline_of_settled_file};
 
-use super::{EarlierRunSearch, EarlierRunTrace, FoundTraces, TraceOrigin};
+use super::trace_from_checkpoint;
 use crate::checkpoints::Document;
-use crate::state_files::{StateFileKind, pipeline_of_settled_file};
 
 /// A larger file is something else than a checkpoint.
 const MAX_BYTES: u64 = 16 << 20;
@@ -42,9 +43,7 @@ fn find_earlier_runs_in(folder: &Path, search: &EarlierRunSearch, traces: &mut F
             .or(StateFileKind::StoodBy.pipeline_of(file_name));
         let place = TraceOrigin::File(path.clone());
         match checkpoint_of.and_then(|_| try_read_checkpoint(&path)) {
-            Some(document) => traces
-                .found
-                .push(EarlierRunTrace::from_checkpoint(document, place, pipeline)),
+            Some(document) => traces.found.push(trace_from_checkpoint(document, place, pipeline)),
             // A damaged copy still shows a run. The audit log writes `settled` only after an event.
             None if shows_run_of == Some(pipeline.name.as_str()) => {
                 traces.found.push(EarlierRunTrace::without_checkpoint(pipeline, place));

@@ -3,7 +3,7 @@
 use std::fs::{File, TryLockError};
 use std::path::Path;
 
-use super::{OneLineStateFile, StateFileKind};
+use tailpost_state::{OneLineStateFile, StateFileKind};
 
 /// Lasts while a process has a pipeline, also a paused or failed one that holds no lock on a server.
 #[derive(Debug)]

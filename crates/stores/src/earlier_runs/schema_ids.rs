@@ -12,8 +12,7 @@ use tailpost_config::{Pipeline, SchemaRegistry};
 use tailpost_core::report::error_text::one_line_excerpt;
 use tailpost_core::report::{diagnosis, log_failure};
 use tailpost_schema_registry::{FixedSchema, schema_ids_in_use};
-
-use super::{OneLineStateFile, StateFileKind};
+use tailpost_state::{OneLineStateFile, StateFileKind};
 
 const COMPARE_EVERY: Duration = Duration::from_secs(1);
 /// Events can choose their subjects, so the file needs a limit.

@@ -11,9 +11,10 @@ use tailpost_config::{
     CheckpointConfig, CheckpointTopic, DeadLetterStorage, Pipeline, QueueTarget, SharedStorage, SinkConfig,
 };
 use tailpost_core::report::{Diagnosis, Failure, diagnosis};
+use tailpost_state::earlier_runs::{EarlierRunTrace, FoundTraces, TraceOrigin};
 use tokio::time::timeout;
 
-use super::{EarlierRunTrace, FoundTraces, TraceOrigin};
+use super::trace_from_checkpoint;
 use crate::checkpoints::{Document, kafka};
 use crate::dead_letters::{DeadLetterCounter, DeadLetterLocation};
 use crate::shared::SharedStoreClient;
@@ -137,7 +138,7 @@ impl SearchedStore {
                 ));
             }
         };
-        let trace = |document| EarlierRunTrace::from_checkpoint(document, place.clone(), pipeline);
+        let trace = |document| trace_from_checkpoint(document, place.clone(), pipeline);
         Ok(documents.into_iter().map(trace).collect())
     }
 }

@@ -20,9 +20,8 @@ use tailpost_core::position::Checkpoint;
 use tailpost_core::report::error_text::error_chain;
 use tailpost_core::report::finding::Finding;
 use tailpost_sequence_rules::{SequenceNumbers, SharedSequenceNumbers};
-
-use crate::disk::RequiredWritablePath;
-use crate::state_files::StateFileKind;
+use tailpost_state::StateFileKind;
+use tailpost_state::disk::RequiredWritablePath;
 
 /// The sequence numbers of a pipeline, kept across all its sessions.
 #[derive(Debug)]

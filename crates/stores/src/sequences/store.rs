@@ -7,9 +7,9 @@ use std::path::{Path, PathBuf};
 
 use rusqlite::{Connection, OptionalExtension, Transaction, params};
 
-use crate::atomic_file::parent_folder;
-use crate::private_file;
 use tailpost_sequence_rules::{RefusedAt, SequenceChanges};
+use tailpost_state::atomic_file::parent_folder;
+use tailpost_state::private_file;
 
 /// The version of the file's format, stored in SQLite's `user_version`.
 const VERSION: i64 = 1;

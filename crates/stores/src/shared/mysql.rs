@@ -5,11 +5,12 @@ use std::sync::Arc;
 use rustls::ClientConfig;
 use tailpost_clients::mysql::account::query_user_at_host;
 use tailpost_clients::mysql::client::MysqlClient;
-use tailpost_clients::mysql::{MysqlClientError, accepts_writes, quote_string_literal};
+use tailpost_clients::mysql::{MysqlClientError, accepts_writes};
 use tailpost_clients::tls;
 use tailpost_config::{MysqlDsn, MysqlHost, StateTable};
 use tailpost_core::delivery::{DeliveryError, DeliveryErrorKind};
 use tailpost_core::report::finding::Finding;
+use tailpost_core::report::sql::quote_mysql_literal;
 use tailpost_core::report::{Failure, diagnosis};
 
 use super::{DocumentCollection, LOCK_TIMEOUT, SharedStoreBackend, StoreContent, no_delete, no_primary, other_table};
@@ -21,7 +22,7 @@ const NO_SUCH_TABLE: u16 = 1146;
 const DATABASE_DENIED: u16 = 1044;
 const ACTION: &str = "run a statement";
 const CHECKPOINT: &str = "checkpoint";
-/// This SQL mode lets a backslash escape, as [`quote_string_literal`] needs it.
+/// This SQL mode lets a backslash escape, as [`quote_mysql_literal`] needs it.
 const SETTINGS: [&str; 3] = [
     "SET NAMES utf8mb4",
     "SET autocommit = 1",
@@ -49,7 +50,7 @@ impl MysqlStoreBackend {
                     return Ok(Self {
                         client,
                         table: table.quoted_name('`'),
-                        pipeline: quote_string_literal(pipeline),
+                        pipeline: quote_mysql_literal(pipeline),
                     });
                 }
                 Ok(None) => {}
@@ -88,8 +89,7 @@ impl MysqlStoreBackend {
 
     fn upsert_sql(&self, kind: &str, column: &str, values: &[(i64, String)]) -> String {
         let (table, pipeline) = (&self.table, &self.pipeline);
-        let row =
-            |(id, value): &(i64, String)| format!("({pipeline}, '{kind}', {id}, {})", quote_string_literal(value));
+        let row = |(id, value): &(i64, String)| format!("({pipeline}, '{kind}', {id}, {})", quote_mysql_literal(value));
         format!(
             "INSERT INTO {table} (pipeline, kind, id, {column}) VALUES {} \
              ON DUPLICATE KEY UPDATE {column} = VALUES({column})",
@@ -176,12 +176,12 @@ impl SharedStoreBackend for MysqlStoreBackend {
         let owned = format!(
             "{} AND id = 0 AND owner = {}",
             self.pipeline_rows_condition(CHECKPOINT),
-            quote_string_literal(owner)
+            quote_mysql_literal(owner)
         );
         self.query(format!(
             "UPDATE {} SET document = {} WHERE {owned}",
             self.table,
-            quote_string_literal(document)
+            quote_mysql_literal(document)
         ))
         .await?;
         // No name becomes the owner twice, so an owner after the UPDATE was the owner during it.
@@ -243,7 +243,7 @@ fn parse_id(id: &str) -> Result<i64, DeliveryError> {
 
 /// Makes the server check the rights for a statement, without running it.
 fn dry_run_sql(sql: String) -> String {
-    format!("PREPARE trial FROM {}", quote_string_literal(&sql))
+    format!("PREPARE trial FROM {}", quote_mysql_literal(&sql))
 }
 
 /// Connects to one server. Returns `None` if it is read-only.

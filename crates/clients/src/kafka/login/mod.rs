@@ -9,6 +9,7 @@ use std::time::{Duration, Instant, SystemTime};
 
 use tailpost_config as config;
 use tailpost_config::KafkaLogin;
+use tailpost_config::backoff::Backoff;
 use tailpost_core::delivery::{DeliveryError, DeliveryErrorKind};
 use tailpost_core::report::{Diagnosis, diagnosis, log_failure};
 use tokio::runtime::Builder;
@@ -18,7 +19,6 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use super::known_brokers::KnownBrokers;
 use super::native::token::{HasNativeClient, KafkaToken, LivingClients, RegisteredClient};
 use crate::aws;
-use crate::backoff::Backoff;
 use crate::certificate_renewal::CertificateFileStamps;
 use crate::http::oauth;
 use crate::kafka::brokers::BootstrapBrokers;

@@ -3,7 +3,7 @@
 use std::mem;
 use std::sync::Arc;
 
-use tailpost_clients::backoff::Backoff;
+use tailpost_config::backoff::Backoff;
 use tailpost_core::batch::LogBatch;
 use tailpost_core::position::Checkpoint;
 use tailpost_core::report::{Failure, log_failure};

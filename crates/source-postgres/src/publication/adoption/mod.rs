@@ -16,7 +16,7 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use tailpost_clients::backoff::Backoff;
+use tailpost_config::backoff::Backoff;
 use tailpost_core::event::SelectedAs;
 use tailpost_core::failpoint;
 use tailpost_core::position::Lsn;

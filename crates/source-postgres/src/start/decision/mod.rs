@@ -7,7 +7,7 @@ use tailpost_core::position::{Checkpoint, LogPosition, Lsn, PostgresPosition, Sl
 use tailpost_core::report::{Diagnosis, Failure};
 use tailpost_source::ownership::{EarlierRuns, LockHolder, PipelineIdentity};
 use tailpost_source::{OwnershipError, RecoveryOverride};
-use tailpost_stores::earlier_runs::EarlierRunTrace;
+use tailpost_state::earlier_runs::EarlierRunTrace;
 
 use super::ownership::SlotAdmission;
 use super::setup::{ClusterFacts, check_same_server};

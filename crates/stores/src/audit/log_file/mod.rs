@@ -10,14 +10,14 @@ use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use tailpost_core::report::Failure;
+use tailpost_state::atomic_file::{parent_folder, sync_folder};
+use tailpost_state::line_end::{complete_lines_len, line_end_before};
+use tailpost_state::private_file;
 use tailpost_time::calendar::format_rfc3339_millis;
 
 use super::chain::{CONTINUES, ChainLink, HashChainHead};
 use super::entry::write_json_string;
 use super::files::{is_file_at_path, list_rotated_files, path_with_suffix, read_line, rotated_file_path};
-use crate::atomic_file::{parent_folder, sync_folder};
-use crate::line_end::{complete_lines_len, line_end_before};
-use crate::private_file;
 
 /// Why the audit log cannot be written. The operation is retried after each of these errors.
 #[derive(Debug, thiserror::Error, Failure)]

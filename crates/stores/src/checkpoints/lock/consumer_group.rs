@@ -12,14 +12,14 @@ use tailpost_clients::kafka::remedies::explain_client_error;
 use tailpost_config::{CheckpointTopic, KafkaConfig};
 use tailpost_core::delivery::DeliveryError;
 use tailpost_core::report::diagnosis;
+use tailpost_state::{LOCK_IDLE_TIMEOUT, LockState, LockStateSender};
 use tokio_util::sync::CancellationToken;
 
-use super::{LOCK_IDLE_TIMEOUT, LockState, StateSender};
 use crate::checkpoints::kafka::PARTITION;
 
 const POLL_TIMEOUT: Duration = Duration::from_millis(100);
 
-struct LockContext(StateSender);
+struct LockContext(LockStateSender);
 
 impl ClientContext for LockContext {
     fn error(&self, error: KafkaError, reason: &str) {
@@ -44,7 +44,7 @@ pub(super) fn hold(
     kafka: &KafkaConfig,
     topic: &CheckpointTopic,
     pipeline: &str,
-    state: &StateSender,
+    state: &LockStateSender,
     stop: &CancellationToken,
 ) -> Result<(), DeliveryError> {
     let rejected = |error| DeliveryError::refused(explain_client_error(&error, kafka));

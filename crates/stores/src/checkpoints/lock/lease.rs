@@ -8,10 +8,10 @@ use std::time::Duration;
 
 use tailpost_config::SharedStorage;
 use tailpost_core::delivery::DeliveryError;
+use tailpost_state::{LOCK_IDLE_TIMEOUT, LockState, LockStateSender};
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
-use super::{LOCK_IDLE_TIMEOUT, LockState, StateSender};
 use crate::shared::{SharedStoreClient, new_owner_id};
 
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(2);
@@ -21,7 +21,7 @@ const FREE: &str = "free";
 pub(super) async fn hold(
     place: &Arc<SharedStorage>,
     pipeline: &str,
-    state: &StateSender,
+    state: &LockStateSender,
     stop: &CancellationToken,
 ) -> Result<(), DeliveryError> {
     // No pipeline's name has capital letters.
@@ -37,7 +37,11 @@ pub(super) async fn hold(
     Ok(())
 }
 
-async fn compete(store: &mut SharedStoreClient, owner: &str, state: &StateSender) -> Result<Infallible, DeliveryError> {
+async fn compete(
+    store: &mut SharedStoreClient,
+    owner: &str,
+    state: &LockStateSender,
+) -> Result<Infallible, DeliveryError> {
     loop {
         wait_until_free(store, state).await?;
         store.claim_checkpoint(owner).await?;
@@ -56,7 +60,7 @@ async fn compete(store: &mut SharedStoreClient, owner: &str, state: &StateSender
     }
 }
 
-async fn wait_until_free(store: &mut SharedStoreClient, state: &StateSender) -> Result<(), DeliveryError> {
+async fn wait_until_free(store: &mut SharedStoreClient, state: &LockStateSender) -> Result<(), DeliveryError> {
     let (mut last, mut since) = (String::new(), Instant::now());
     while let Some(text) = store.read_checkpoint().await?.filter(|text| text != FREE) {
         if text != last {

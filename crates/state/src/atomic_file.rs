@@ -7,18 +7,18 @@ use std::path::{Path, PathBuf};
 use crate::private_file;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Survives {
+pub enum Survives {
     /// Nothing is synced. After a power loss, the file may be outdated or empty.
     Kill,
     PowerLoss,
 }
 
 /// The temporary file of [`write()`]. A failed write leaves it behind.
-pub(crate) fn draft_path(path: &Path) -> PathBuf {
+pub fn draft_path(path: &Path) -> PathBuf {
     path.with_added_extension("new")
 }
 
-pub(crate) fn write(path: &Path, content: &[u8], survives: Survives) -> io::Result<()> {
+pub fn write(path: &Path, content: &[u8], survives: Survives) -> io::Result<()> {
     write_through_draft(&draft_path(path), path, content, survives)
 }
 
@@ -33,18 +33,18 @@ pub(crate) fn write_through_draft(draft: &Path, path: &Path, content: &[u8], sur
 }
 
 /// A rename is durable only after its directory is synced.
-pub(crate) fn rename_durably(from: &Path, to: &Path) -> io::Result<()> {
+pub fn rename_durably(from: &Path, to: &Path) -> io::Result<()> {
     fs::rename(from, to)?;
     sync_folder(parent_folder(to))
 }
 
-pub(crate) fn parent_folder(path: &Path) -> &Path {
+pub fn parent_folder(path: &Path) -> &Path {
     match path.parent() {
         Some(folder) if folder != Path::new("") => folder,
         _ => Path::new("."),
     }
 }
 
-pub(crate) fn sync_folder(folder: &Path) -> io::Result<()> {
+pub fn sync_folder(folder: &Path) -> io::Result<()> {
     File::open(folder)?.sync_all()
 }

@@ -7,8 +7,6 @@ use std::time::Duration;
 use tailpost_config::Pipeline;
 use tailpost_core::report::shell::pipeline_arguments;
 use tailpost_delivered_rows::{OutboxCleaner, RowMarker, open_delivery_notes, prepare_delete_unpublished};
-use tailpost_factories::sources;
-use tailpost_factories::sources::ReplaySlot;
 use tailpost_facts::PipelineHandles;
 use tailpost_source::SourceError;
 use tailpost_source::ownership::DeleteUnpublishedTrigger;
@@ -22,6 +20,7 @@ use tracing::Instrument;
 
 use super::RunOptions;
 use super::loss_note::TargetLossNote;
+use crate::sources::{self, ReplaySlot};
 
 /// How long a start waits for the check of the marks, and a stop for the pending marks.
 const MARKS_TIMEOUT: Duration = Duration::from_secs(10);
@@ -66,7 +65,7 @@ impl MaintenanceTasks {
         let mut maintenance = Self::default();
         maintenance
             .warnings
-            .spawn(tailpost_factories::sinks::warn_of_risky_settings(pipeline.clone()).in_current_span());
+            .spawn(crate::sinks::warn_of_risky_settings(pipeline.clone()).in_current_span());
         maintenance
             .warnings
             .spawn(shared::warn_of_data_loss_settings(pipeline.clone()).in_current_span());

@@ -8,9 +8,7 @@ use std::time::Duration;
 use tailpost_config::{Pipeline, QueueTarget, RedisTopology};
 use tailpost_core::report::{diagnosis, log_failure};
 use tailpost_facts::{PipelineHandles, SinkHandles, TargetLoss, TargetLossState, TargetLossStore};
-use tailpost_stores::earlier_runs::{OneLineStateFile, StateFileKind};
-
-use super::PipelineSink;
+use tailpost_state::{OneLineStateFile, StateFileKind};
 
 const SAVE_EVERY: Duration = Duration::from_millis(500);
 
@@ -23,12 +21,13 @@ pub(super) struct TargetLossNote {
 }
 
 impl TargetLossNote {
-    /// Gives the sinks what an earlier process has saved. `None` if no sink can notice a loss.
+    /// Gives the sinks the losses that an earlier process has saved. Returns `None` if no sink can notice a loss.
     pub(super) fn restore(pipeline: &Pipeline, state_dir: &Path, handles: &Arc<PipelineHandles>) -> Option<Arc<Self>> {
-        let sinks: Vec<_> = PipelineSink::all_from_pipeline(pipeline, handles)
-            .iter()
-            .filter(|sink| has_sentinels(&sink.pipeline) || sink.pipeline.sink.encoding().is_set())
-            .map(|sink| Arc::clone(&sink.handles))
+        let sinks: Vec<_> = pipeline
+            .single_sink_pipelines()
+            .zip(&handles.sinks)
+            .filter(|(single, _)| has_sentinels(single) || single.sink.encoding().is_set())
+            .map(|(_, sink)| Arc::clone(sink))
             .collect();
         let first = sinks.first()?;
         let note = OneLineStateFile::new(state_dir, &pipeline.name, StateFileKind::Failover);

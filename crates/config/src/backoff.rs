@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use tailpost_config::BackoffConfig;
+use crate::BackoffConfig;
 
 /// The delay after `tries` failed attempts (at least 1), according to the [`BackoffConfig`] settings.
 pub fn retry_delay(restart: &BackoffConfig, tries: u32) -> Duration {

@@ -11,7 +11,7 @@ const FILE_MODE: u32 = 0o600;
 const READ_BY_ALL: u32 = 0o004;
 
 /// Creates the directory and its missing parents. One that exists stays as it is, because it may be a volume.
-pub(crate) fn create_folder(path: &Path) -> io::Result<()> {
+pub fn create_folder(path: &Path) -> io::Result<()> {
     if path.is_dir() {
         return Ok(());
     }
@@ -60,7 +60,7 @@ fn give_to_folder_owner(path: &Path) {
 }
 
 /// Gives the file the group and the mode of the one that it continues.
-pub(crate) fn copy_access(earlier: &Path, path: &Path) {
+pub fn copy_access(earlier: &Path, path: &Path) {
     if let Ok(earlier) = fs::metadata(earlier)
         && lchown(path, None, Some(earlier.gid())).is_ok()
     {

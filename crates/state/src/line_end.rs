@@ -10,7 +10,7 @@ pub fn complete_lines_len(file: &mut File) -> io::Result<u64> {
 }
 
 /// The offset just after the last line break before `end`; 0 if there is no line break.
-pub(crate) fn line_end_before(file: &mut File, mut end: u64) -> io::Result<u64> {
+pub fn line_end_before(file: &mut File, mut end: u64) -> io::Result<u64> {
     const STEP: u64 = 64 * 1024;
     let mut block = Vec::new();
     while end > 0 {

@@ -84,7 +84,7 @@ impl RequiredWritablePath {
     }
 
     /// Describes an SQLite database file, together with its `-wal` and `-shm` files.
-    pub(crate) fn for_sqlite(what: &'static str, path: PathBuf, key: &'static str) -> Self {
+    pub fn for_sqlite(what: &'static str, path: PathBuf, key: &'static str) -> Self {
         Self {
             what,
             opened_with: ["-wal", "-shm"].map(|end| with_suffix(&path, end)).into(),

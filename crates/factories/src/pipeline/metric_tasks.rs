@@ -10,13 +10,14 @@ use std::time::Duration;
 use tailpost_config::{Pipeline, SourceConfig};
 use tailpost_core::report::shell::pipeline_arguments;
 use tailpost_core::report::{Failure, diagnosis, log_failure};
-use tailpost_factories::sources;
 use tailpost_facts::{DeadLetterCounts, Fact, PipelineHandles, SourceHandle, State};
 use tailpost_stores::dead_letters::DeadLetterCounter;
 use tokio::sync::watch;
 use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::{sleep, timeout};
 use tracing::Instrument;
+
+use crate::sources;
 
 /// Minimum time between two counts of a local file. `REMOTE_PACE` applies to counts that query a server.
 const LOCAL_PACE: Duration = Duration::from_secs(1);

@@ -46,8 +46,8 @@ pub enum StateFileKind {
 }
 
 impl StateFileKind {
-    pub(crate) const CHECKPOINTS: [Self; 3] = [Self::Checkpoint, Self::CheckpointCopy, Self::MovedCheckpoint];
-    pub(crate) const ONE_LINE_FILES: [Self; 10] = [
+    pub const CHECKPOINTS: [Self; 3] = [Self::Checkpoint, Self::CheckpointCopy, Self::MovedCheckpoint];
+    pub const ONE_LINE_FILES: [Self; 10] = [
         Self::FlagsRemoved,
         Self::FlagsRemovedInService,
         Self::StoodBy,
@@ -92,24 +92,24 @@ impl StateFileKind {
     }
 
     /// The pipeline's name, which can have dots; `None` if the file is of another kind.
-    pub(crate) fn pipeline_of(self, file_name: &str) -> Option<&str> {
+    pub fn pipeline_of(self, file_name: &str) -> Option<&str> {
         file_name.strip_suffix(self.suffix())?.strip_suffix('.')
     }
 }
 
 /// The file with the furthest position up to which a sink's events were settled.
-pub(crate) fn settled_file_path(state_dir: &Path, pipeline: &str, sink: &str) -> PathBuf {
+pub fn settled_file_path(state_dir: &Path, pipeline: &str, sink: &str) -> PathBuf {
     state_dir.join(format!("{pipeline}.{}{SETTLED_SUFFIX}", encode_for_file_name(sink)))
 }
 
-pub(crate) fn pipeline_of_settled_file(file_name: &str) -> Option<&str> {
+pub fn pipeline_of_settled_file(file_name: &str) -> Option<&str> {
     // The encoded id of a sink has no dot.
     let (pipeline, _sink) = file_name.strip_suffix(SETTLED_SUFFIX)?.rsplit_once('.')?;
     Some(pipeline)
 }
 
 /// Percent-encodes a sink's id for use in a file name, so that the id cannot point to another directory.
-pub(crate) fn encode_for_file_name(sink: &str) -> String {
+pub fn encode_for_file_name(sink: &str) -> String {
     let mut name = String::with_capacity(sink.len());
     for byte in sink.bytes() {
         match byte {

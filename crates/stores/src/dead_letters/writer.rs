@@ -7,10 +7,9 @@ use tailpost_config::SharedStorage;
 use tailpost_core::dead_letter::{DeadLetter, StoredDeadLetter};
 use tailpost_core::delivery::DeliveryError;
 use tailpost_core::report::Failure;
-use tailpost_stores::dead_letters::{DeadLetterLocation, DeadLetterStore, DeadLetterStoreError, SharedDeadLetters};
-use tailpost_stores::shared::DedicatedRuntime;
 
-use super::writer_thread::BlockingWriter;
+use super::{DeadLetterLocation, DeadLetterStore, DeadLetterStoreError, SharedDeadLetters};
+use crate::shared::DedicatedRuntime;
 
 /// An older connection is replaced, because a firewall may have dropped it in silence.
 const MAX_IDLE: Duration = Duration::from_secs(30);
@@ -25,8 +24,14 @@ pub enum DeadLetterWriter {
     },
 }
 
+pub struct StoreConnection {
+    store: SharedDeadLetters,
+    runtime: DedicatedRuntime,
+    used_at: Instant,
+}
+
 impl DeadLetterWriter {
-    /// `None` for a topic, which the Kafka sink writes itself.
+    /// Returns `None` for a topic, which the Kafka sink writes itself.
     pub fn open(location: &DeadLetterLocation, pipeline: &str) -> Result<Option<Self>, DeadLetterStoreError> {
         Ok(match location {
             DeadLetterLocation::File(file) => Some(Self::File(Box::new(DeadLetterStore::open(file, pipeline)?))),
@@ -38,16 +43,9 @@ impl DeadLetterWriter {
             DeadLetterLocation::Topic { .. } => None,
         })
     }
-}
 
-pub struct StoreConnection {
-    store: SharedDeadLetters,
-    runtime: DedicatedRuntime,
-    used_at: Instant,
-}
-
-impl BlockingWriter<DeadLetter> for DeadLetterWriter {
-    fn write(&mut self, dead_letters: &[DeadLetter]) -> Result<(), DeliveryError> {
+    /// Blocks until the store has all dead letters. After an error, none of them counts as written.
+    pub fn write(&mut self, dead_letters: &[DeadLetter]) -> Result<(), DeliveryError> {
         let letters: Vec<StoredDeadLetter> = dead_letters.iter().map(StoredDeadLetter::from).collect();
         match self {
             Self::File(store) => store.insert(&letters).map_err(|error| {

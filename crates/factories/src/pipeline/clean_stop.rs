@@ -5,7 +5,7 @@ use std::path::Path;
 
 use tailpost_config::{Pipeline, QueueTarget, SinkConfig};
 use tailpost_facts::{LastRun, PipelineHandles};
-use tailpost_stores::earlier_runs::{OneLineStateFile, StateFileKind};
+use tailpost_state::{OneLineStateFile, StateFileKind};
 
 const RUNNING: &str = "not yet";
 
