@@ -201,7 +201,7 @@ impl ManualCleanup {
 
     /// A table whose old rows the pipeline may still publish, although the log does not have them.
     pub fn find_table_that_may_need_backfill(&self, checkpoint: &Checkpoint) -> Option<&str> {
-        let is_new = |TableDescription { table, name, .. }: &&TableDescription| {
+        let may_need_backfill = |TableDescription { table, name, .. }: &&TableDescription| {
             let is_unknown = |read_by: &ReaderIdentity| {
                 !read_by
                     .last_run_patterns()
@@ -211,7 +211,7 @@ impl ManualCleanup {
                 || self.awaiting_copy.iter().any(|copied| **copied == **name)
         };
         let mut tables = self.rows.tables.iter().map(|cleaned| &cleaned.table);
-        tables.find(is_new).map(|table| &*table.name)
+        tables.find(may_need_backfill).map(|table| &*table.name)
     }
 
     /// Leaves the rows of a batch alone, because the pipeline will deliver them.
@@ -233,14 +233,14 @@ impl ManualCleanup {
         ))
     }
 
-    /// With `spare`, those rows are not deleted.
+    /// With `keeps_unsent`, the counted rows are not deleted later.
     pub fn count_rows_not_replayed(
         &mut self,
         file: &ReplayedRowsFile,
         sinks: &[ReplayedSink],
-        spare: bool,
+        keeps_unsent: bool,
     ) -> Result<UnsentRowCounts, ReplayedRowsError> {
-        file.count_and_optionally_exclude_unsent_rows(&mut self.rows, sinks, spare)
+        file.count_unsent_rows(&mut self.rows, sinks, keeps_unsent)
     }
 
     /// Deletes the counted rows, except those that were locked or changed since. Returns their number, and reports it as it grows.
@@ -309,7 +309,7 @@ impl KeptRowSet {
         file: &ReplayedRowsFile,
         sinks: &[ReplayedSink],
     ) -> Result<UnsentRowCounts, ReplayedRowsError> {
-        file.count_and_optionally_exclude_unsent_rows(&mut self.lock_rows(), sinks, false)
+        file.count_unsent_rows(&mut self.lock_rows(), sinks, false)
     }
 
     pub fn count(&self) -> u64 {

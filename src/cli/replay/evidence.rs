@@ -90,11 +90,8 @@ impl ReplayEvidence {
     }
 
     pub(super) fn save_acknowledged_rows(&mut self) {
-        let notes = self.notes.take_unwritten();
-        if self.accepts_filtered {
-            self.save_with(|file, sink| file.add_filtered_rows(sink, &notes));
-        }
-        self.save_with(|file, sink| file.add_notes(sink, &notes));
+        let (notes, accepts_filtered) = (self.notes.take_unwritten(), self.accepts_filtered);
+        self.save_with(|file, sink| file.add_notes(sink, &notes, accepts_filtered));
     }
 
     fn save_with(&mut self, save: impl FnOnce(&ReplayedRowsFile, &ReplayedSink) -> Result<(), ReplayedRowsError>) {

@@ -159,7 +159,7 @@ impl RowMarker {
     /// The file keeps the count, so that the alert outlasts a restart, and a replay can end it.
     async fn count_dropped_marks(&self) {
         let more = std::mem::take(&mut self.lock_report().dropped) + self.notes.take_dropped_mark_count();
-        let counted = self.context.count_dropped_marks(more).await;
+        let counted = self.context.replayed.count_dropped_marks(more).await;
         let describe = |count| {
             diagnosis!(
                 "the marks of {} were dropped or lost: `marks.max_pending_bytes` was reached, their table was gone, a \

@@ -18,13 +18,13 @@ use std::sync::Arc;
 pub use marker::RowMarker;
 pub use preflight::check_marks;
 pub use replayed::ReplayMarksError;
-pub(crate) use replayed::insert_row_to_mark;
 use table::TableToMark;
 use tailpost_config::{BackfillConfig, MarksConfig, Pipeline, SourceConfig};
 use tailpost_core::event::SelectedAs;
 use tailpost_core::report::Diagnosis;
 use tailpost_source::{SourceError, TableError};
 use tailpost_table_access::{SqlDatabase, TableConnection, TableDescription, UpdateRules};
+pub(crate) use usual_status::StatusVote;
 
 use crate::ReplayedRowsFile;
 

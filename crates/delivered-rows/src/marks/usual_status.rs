@@ -5,7 +5,6 @@
 
 use std::collections::BTreeMap;
 
-use rusqlite::params;
 use tailpost_core::receipt::RowStatus;
 
 use super::MarksContext;
@@ -16,12 +15,12 @@ const MAX_LEAD: u32 = 128;
 
 /// The state of Boyer and Moore's majority vote.
 #[derive(Debug, Default)]
-struct Vote {
-    status: RowStatus,
-    lead: u32,
+pub(crate) struct StatusVote {
+    pub(crate) status: RowStatus,
+    pub(crate) lead: u32,
 }
 
-impl Vote {
+impl StatusVote {
     /// Returns whether the change is worth saving. A steady stream of one status causes only a few writes.
     fn count(&mut self, status: &RowStatus, rows: u32) -> bool {
         let before = self.lead;
@@ -38,23 +37,11 @@ impl Vote {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct UsualStatuses(BTreeMap<String, Vote>);
+pub(super) struct UsualStatuses(BTreeMap<String, StatusVote>);
 
 impl UsualStatuses {
     pub(super) async fn read(context: &MarksContext) -> Result<Self, ReplayedRowsError> {
-        if !context.replayed.path.exists() {
-            return Ok(Self::default());
-        }
-        let votes = context.in_file(|file| {
-            let mut select = file.prepare("SELECT outbox, status, lead FROM usual_status")?;
-            let votes = select.query_map([], |row| {
-                let status = serde_json::from_str(&row.get::<_, String>(1)?).unwrap_or_default();
-                let lead = row.get(2)?;
-                Ok((row.get(0)?, Vote { status, lead }))
-            })?;
-            votes.collect()
-        });
-        votes.await.map(Self)
+        context.replayed.read_status_votes().await.map(Self)
     }
 
     /// A table without a new row so far takes the statuses of the others.
@@ -76,15 +63,11 @@ impl UsualStatuses {
             return;
         }
         let vote = self.0.entry(table.to_owned()).or_default();
-        if vote.count(status, u32::try_from(rows).unwrap_or(u32::MAX)) {
-            let text = serde_json::to_string(status).expect("texts can be written as JSON");
-            let (name, lead) = (table.to_owned(), vote.lead);
-            let insert = "INSERT OR REPLACE INTO usual_status VALUES (?1, ?2, ?3)";
-            let saved = context.in_file(move |file| file.execute(insert, params![name, text, lead]));
-            if saved.await.is_err() {
-                // The table's next row tries again.
-                self.0.remove(table);
-            }
+        if vote.count(status, u32::try_from(rows).unwrap_or(u32::MAX))
+            && context.replayed.save_status_vote(table, vote).await.is_err()
+        {
+            // The table's next row tries again.
+            self.0.remove(table);
         }
     }
 }
@@ -96,7 +79,7 @@ mod tests {
     #[test]
     fn the_status_of_most_rows_leads_and_a_new_one_takes_over() {
         let status = |text: &str| vec![("status".to_owned(), Some(text.to_owned()))];
-        let mut vote = Vote::default();
+        let mut vote = StatusVote::default();
         for (text, rows, leader, is_saved) in [
             ("SKIPPED", 1, "SKIPPED", true),
             ("NEW", 3, "NEW", true),

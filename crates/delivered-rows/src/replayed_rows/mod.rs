@@ -1,16 +1,23 @@
-//! The rows without a note that a sink is known to have: a replay has sent them, or has found them in the target.
+//! The file of the rows that have no delivery record, but that a sink is known to have: a replay has sent them, or has
+//! found them in the target. The pipeline adds the rows that only some sinks have refused, for the other sinks.
 //!
-//! Commands write this file. The pipeline adds the rows that only some sinks have refused, for the other sinks. The
-//! running pipeline turns its rows into notes, and `tailpost cleanup` deletes them. The rows that need a mark have a
-//! table of their own.
+//! The running pipeline turns these rows into delivery records once all sinks have them, and `tailpost cleanup` deletes
+//! them. A command cannot write delivery records itself, for three reasons:
+//!
+//! - A delivery record says that all sinks have a row, but a replay sends to one sink, and with its own settings.
+//! - A delivery record has the row's key, but a dead letter knows its row only by a digest.
+//! - Only the running pipeline writes delivery records, and it lists them once in a session. It would not see a command's.
+
+mod for_marks;
 
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use for_marks::insert_row_to_mark;
 use rusqlite::{Connection, params};
 use tailpost_config::{Pipeline, SinkConfig};
-use tailpost_core::receipt::{DeliveryReceipt, RowDigest, SchemaRefs};
+use tailpost_core::receipt::{DeliveryReceipt, RowDigest, RowFingerprint, SchemaRefs};
 use tailpost_core::report::shell::quote_for_shell;
 use tailpost_core::report::{Failure, log_failure};
 use tailpost_state::StateFileKind;
@@ -18,7 +25,6 @@ use tailpost_stores::delivered::DeliveryNote;
 use tokio::sync::mpsc;
 
 use super::kept::run_blocking;
-use super::marks::insert_row_to_mark;
 use super::unnoted_rows::{UnnotedRow, UnnotedRows};
 
 #[derive(Debug, thiserror::Error, Failure)]
@@ -34,7 +40,8 @@ pub struct ReplayedRowsError {
 pub struct ReplayedSink {
     pub id: String,
     settings_checksum: u32,
-    /// Stands for the sink in the rows that it has acknowledged to the pipeline. Like a note, they outlast an edit of the file.
+    /// This checksum stands for the sink in the rows that it has acknowledged to the pipeline. Like a delivery record, those
+    /// rows outlast an edit of the pipeline file.
     id_checksum: u32,
     /// The schemas with which the replays encoded their records.
     pub(crate) schemas: SchemaRefs,
@@ -68,18 +75,18 @@ impl ReplayedSink {
 /// The numbers of rows that no replay has sent.
 pub struct UnsentRowCounts {
     pub for_any_sink: u64,
-    /// The part of `for_any_sink` that a filter has dropped.
+    /// A filter has dropped this many rows of `for_any_sink`.
     pub filtered: u64,
-    /// Without the filtered rows.
+    /// These counts leave out the filtered rows.
     pub by_sink: Vec<u64>,
 }
 
 #[derive(Clone)]
 pub struct ReplayedRowsFile {
-    pub path: PathBuf,
+    pub(crate) path: PathBuf,
     /// The sinks that must have a row before it is deleted.
     sinks: Vec<ReplayedSink>,
-    /// Optional sinks count here too.
+    /// Whether the pipeline has several sinks, including the optional ones.
     has_several_sinks: bool,
     has_cleanup: bool,
     pub(crate) has_marks: bool,
@@ -112,25 +119,23 @@ impl ReplayedRowsFile {
         Vec::from_iter(commands).join(" and ")
     }
 
-    pub(crate) fn has_sink(&self, id: &str) -> bool {
+    fn has_sink(&self, id: &str) -> bool {
         self.sinks.iter().any(|sink| sink.id == id)
     }
 
-    /// Each sink that must have a row, with the schemas of its replays.
+    /// Returns each sink that must have a row, with the schemas of its replays.
     pub fn read_sinks(&self) -> Result<Vec<ReplayedSink>, ReplayedRowsError> {
         let mut sinks = self.sinks.clone();
-        if !self.path.exists() {
-            return Ok(sinks);
-        }
-        self.in_transaction(|file| {
+        self.if_file_exists(|file| {
             let mut select = file.prepare("SELECT stamps FROM schemas WHERE sink IN (?1, ?2)")?;
             for sink in &mut sinks {
                 for schema_refs in select.query_map(sink.checksums(), |row| row.get::<_, Vec<u8>>(0))? {
                     sink.schemas.0.extend(schema_refs?);
                 }
             }
-            Ok(sinks)
-        })
+            Ok(())
+        })?;
+        Ok(sinks)
     }
 
     pub fn forget_rows_of_sink(&self, sink: &ReplayedSink) -> Result<(), ReplayedRowsError> {
@@ -164,18 +169,28 @@ impl ReplayedRowsFile {
         })
     }
 
-    /// Lets the cleanup delete the rows that a filter has dropped in a replay. They get no mark.
-    pub fn add_filtered_rows(&self, sink: &ReplayedSink, notes: &[DeliveryNote]) -> Result<(), ReplayedRowsError> {
-        let sections = notes.iter().flat_map(|note| &note.sections);
-        let rows = Vec::from_iter(sections.flat_map(|section| {
-            section
-                .filtered_fingerprints()
-                .map(|row| row.digest(&section.table.name))
-        }));
-        if rows.is_empty() {
-            return Ok(());
+    /// Adds the rows that the target has acknowledged to a replay. With `accepts_filtered`, the cleanup may also delete the
+    /// rows that a filter has dropped, but those get no mark.
+    pub fn add_notes(
+        &self,
+        sink: &ReplayedSink,
+        notes: &[DeliveryNote],
+        accepts_filtered: bool,
+    ) -> Result<(), ReplayedRowsError> {
+        let (mut delivered, mut filtered) = (Vec::new(), Vec::new());
+        for section in notes.iter().flat_map(|note| &note.sections) {
+            let digest = |row: RowFingerprint| row.digest(&section.table.name);
+            delivered.extend(section.row_fingerprints().map(digest));
+            filtered.extend(section.filtered_fingerprints().map(digest));
         }
-        self.in_transaction(|file| insert_rows(file, sink.settings_checksum, &rows, []))
+        if accepts_filtered && !filtered.is_empty() {
+            self.in_transaction(|file| insert_rows(file, sink.settings_checksum, &filtered, []))?;
+        }
+        self.add_rows(
+            sink,
+            &delivered,
+            notes.iter().flat_map(DeliveryNote::distinct_schema_refs),
+        )
     }
 
     /// Lists each row for the sinks that have not refused it. A replay of its dead letters then completes the evidence.
@@ -215,27 +230,12 @@ impl ReplayedRowsFile {
         })
     }
 
-    /// Adds the delivered rows of a replay's notes.
-    pub fn add_notes(&self, sink: &ReplayedSink, notes: &[DeliveryNote]) -> Result<(), ReplayedRowsError> {
-        let sections = notes.iter().flat_map(|note| &note.sections);
-        let rows = sections.flat_map(|section| {
-            section
-                .row_fingerprints()
-                .map(|fingerprint| fingerprint.digest(&section.table.name))
-        });
-        self.add_rows(
-            sink,
-            &Vec::from_iter(rows),
-            notes.iter().flat_map(DeliveryNote::distinct_schema_refs),
-        )
-    }
-
-    /// With `take_out`, the rows that a sink lacks leave `rows`.
-    pub(crate) fn count_and_optionally_exclude_unsent_rows(
+    /// With `removes_unsent`, the rows that a sink lacks are also removed from `rows`.
+    pub(crate) fn count_unsent_rows(
         &self,
         rows: &mut UnnotedRows,
         sinks: &[ReplayedSink],
-        take_out: bool,
+        removes_unsent: bool,
     ) -> Result<UnsentRowCounts, ReplayedRowsError> {
         let mut unsent = UnsentRowCounts {
             for_any_sink: 0,
@@ -249,7 +249,7 @@ impl ReplayedRowsFile {
             for (count, lacks_row) in unsent.by_sink.iter_mut().zip(lacking) {
                 *count += u64::from(*lacks_row && !row.is_filtered);
             }
-            !(is_unsent && take_out)
+            !(is_unsent && removes_unsent)
         })?;
         Ok(unsent)
     }
@@ -292,10 +292,19 @@ impl ReplayedRowsFile {
         }
     }
 
-    pub(crate) fn in_transaction<T>(
+    /// Returns the default without a file, so that reading does not create the file.
+    fn if_file_exists<T: Default>(
         &self,
         work: impl FnOnce(&Connection) -> rusqlite::Result<T>,
     ) -> Result<T, ReplayedRowsError> {
+        if self.path.exists() {
+            self.in_transaction(work)
+        } else {
+            Ok(T::default())
+        }
+    }
+
+    fn in_transaction<T>(&self, work: impl FnOnce(&Connection) -> rusqlite::Result<T>) -> Result<T, ReplayedRowsError> {
         const BEGIN: &str = "BEGIN IMMEDIATE; CREATE TABLE IF NOT EXISTS replayed (sink INT, outbox TEXT, key BLOB, \
                              checksum BLOB, PRIMARY KEY (sink, outbox, key, checksum)) WITHOUT ROWID; \
                              CREATE TABLE IF NOT EXISTS arrived (sink INT, digest TEXT, PRIMARY KEY (sink, digest)) \
