@@ -1,9 +1,9 @@
 //! Collects the columns that the outbox processors read, so that a source can check its tables before any row arrives.
 
 mod comparison;
-mod earlier_runs;
 mod referenced;
 mod rule_columns;
+mod seen_tables;
 mod unique_indexes;
 
 use std::sync::Arc;

@@ -1,16 +1,17 @@
 //! Decides whether a table must have the column of a mask's rule, a filter's test, an additional header or a default.
 //!
-//! A rule may be meant for another table. So the decision needs the columns of all selected tables, which the source notes here.
+//! A rule may be meant for another table. So the decision needs the columns of all selected tables, which the source notes in
+//! [`SeenTables`].
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use tailpost_core::event::SelectedAs;
-use tailpost_core::position::CompanionColumns;
+use tailpost_core::position::CoexistingColumns;
 use tailpost_core::report::{Diagnosis, diagnosis};
 
-use super::earlier_runs::hash_table_name;
 use super::referenced::{FieldPurpose, ReferencedField};
+use super::seen_tables::{SeenTables, hash_table_name};
 use super::{OutboxFields, OutboxTable, ProcessorFields};
 use crate::is_nearly_equal;
 use crate::pipeline::{ProcessorConfig, SourceConfig, column_names_match_loosely};
@@ -36,59 +37,11 @@ struct RuleProcessor {
     columns: Vec<String>,
 }
 
-#[derive(Debug, Default)]
-pub(super) struct SeenTables {
-    /// By schema and name.
-    pub(super) tables: BTreeMap<(String, String), SeenTable>,
-    /// The column names from the checkpoint, by the hash of each table's name. They tell a renamed column from a dropped one.
-    pub(super) of_earlier_runs: CompanionColumns,
-    /// The cached result of `companion_columns`; `None` after a change of `tables` or `of_earlier_runs`.
-    pub(super) for_checkpoint: Option<Arc<CompanionColumns>>,
-    /// The columns that the log lacked when the source last looked, by schema and name.
-    unlogged: BTreeMap<(String, String), Vec<String>>,
-    /// Whether a source has noted all selected tables.
-    is_complete: bool,
-}
-
-#[derive(Debug, Default)]
-pub(super) struct SeenTable {
-    /// Each expected column that the table has had, with all columns that it had at the same time.
-    pub(super) companions: BTreeMap<String, BTreeSet<String>>,
-    unlogged: BTreeSet<String>,
-    /// Whether the table had the key's default column when the source last looked.
-    has_key_in_catalog: bool,
-    /// Whether an event has had that column since the source last started.
-    pub(super) had_event_with_key: bool,
-}
-
 /// Where a table's columns come from. The log lags behind the catalog.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum ColumnsOrigin {
     Catalog,
     Event,
-}
-
-impl SeenTables {
-    fn find_table(&self, table: OutboxTable<'_>) -> Option<&SeenTable> {
-        self.tables.get(&(table.schema.to_owned(), table.name.to_owned()))
-    }
-
-    /// The columns that the table has had together with `name`; `None` if it never had `name`.
-    fn find_companions(&self, name: &str, table: OutboxTable<'_>) -> Option<&BTreeSet<String>> {
-        let of_this_run = self.find_table(table).and_then(|own| own.companions.get(name));
-        of_this_run.or_else(|| {
-            self.of_earlier_runs
-                .get(&hash_table_name(&table.full_name()))?
-                .get(name)
-        })
-    }
-
-    /// A column that the table never had together with `name`; `None` also if it never had `name`.
-    fn find_column_in_place_of<'t>(&self, name: &str, table: OutboxTable<'t>) -> Option<&'t String> {
-        let companions = self.find_companions(name, table)?;
-        let mut columns = table.columns.iter();
-        columns.find(|column| !table.unlogged.contains(column) && !companions.contains(*column))
-    }
 }
 
 impl ProcessorFields {
@@ -207,7 +160,7 @@ impl RuleColumns {
         let own = seen.find_table(table);
         let other_column = seen.find_column_in_place_of(name, table);
         // A column that was only added or dropped, or that the log lacks, leaves no value under another name.
-        let is_added_or_dropped = other_column.is_none() && seen.find_companions(name, table).is_some();
+        let is_added_or_dropped = other_column.is_none() && seen.find_coexisting_columns(name, table).is_some();
         if rules.is_mask && (is_added_or_dropped || own.is_some_and(|own| rules.finds(name, &own.unlogged))) {
             return None;
         }
@@ -217,7 +170,10 @@ impl RuleColumns {
                 && table.is_field_in_replication_log(field)
                 && !rules.columns.iter().any(|column| field.reads_column(column))
         });
-        let is_elsewhere = seen.tables.values().any(|other| other.companions.contains_key(name));
+        let is_elsewhere = seen
+            .tables
+            .values()
+            .any(|other| other.coexisting_columns.contains_key(name));
         let similar = logged().find(|column| !is_elsewhere && is_nearly_equal(column, name));
         let suggestion = renamed.map(|field| &field.name).or(similar).or(other_column);
         let is_named = rules
@@ -257,7 +213,7 @@ impl OutboxFields {
 
     /// Takes note of all tables that the source selects, before their problems are asked for.
     pub fn note_selected_tables<'t>(&self, tables: impl Iterator<Item = (OutboxTable<'t>, SelectedAs)>) {
-        let (mut unlogged, mut renamed) = (BTreeMap::new(), CompanionColumns::new());
+        let (mut unlogged, mut renamed) = (BTreeMap::new(), CoexistingColumns::new());
         let masks = || self.rules.processors.iter().filter(|rules| rules.is_mask);
         let is_masked = |name: &String| masks().any(|mask| mask.columns.contains(name));
         let fields = || {
@@ -320,7 +276,7 @@ impl OutboxFields {
         seen.find_column_in_place_of(&field.name, table).is_some()
             || field.purpose == FieldPurpose::Key
                 && !is_added_later
-                && seen.find_companions(&field.name, table).is_some()
+                && seen.find_coexisting_columns(&field.name, table).is_some()
     }
 
     pub(super) fn note_columns(&self, table: OutboxTable<'_>, selection: SelectedAs, origin: ColumnsOrigin) {
@@ -357,16 +313,16 @@ impl OutboxFields {
         // Forget a dropped column. Otherwise a column that is added later would look like its new name.
         for field in absent.iter().filter(|field| field.purpose != FieldPurpose::Key) {
             let is_dropped = |known: &BTreeSet<String>| logged.iter().all(|column| known.contains(column));
-            if own.companions.get(&field.name).is_some_and(is_dropped)
+            if own.coexisting_columns.get(&field.name).is_some_and(is_dropped)
                 && !self.rules.expected_columns().any(|name| name == field.name)
             {
-                own.companions.remove(&field.name);
+                own.coexisting_columns.remove(&field.name);
             }
         }
         let of_rules = (self.rules.processors.iter())
             .flat_map(|rules| rules.columns.iter().filter(|name| rules.finds(name, &logged)));
         for name in of_rules.chain(present.iter().map(|field| &field.name)) {
-            own.companions
+            own.coexisting_columns
                 .entry(name.clone())
                 .or_default()
                 .extend(logged.iter().cloned());

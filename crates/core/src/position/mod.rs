@@ -44,7 +44,7 @@ pub use mysql::{
 pub use parts::{InRowPosition, RowMessagePosition};
 pub use postgres::{Lsn, Partial, PostgresEventPosition, PostgresPosition};
 pub use reader_identity::{
-    ClockOffset, ClockOffsets, CompanionColumns, CreatedSlots, GapHistory, OutboxFacts, PipelineFileFacts,
+    ClockOffset, ClockOffsets, CoexistingColumns, CreatedSlots, GapHistory, OutboxFacts, PipelineFileFacts,
     PublicationRevision, ReaderIdentity, RecoveryFlag, RecoveryFlagUsage, RetentionFacts, SelectionFacts, SlotIdentity,
     UnprefixedIdOutbox,
 };

@@ -103,7 +103,7 @@ pub struct OutboxFacts {
     pub renamed_outboxes: BTreeMap<String, String>,
     /// For each renamed outbox with skipped rows, a time soon after the last such row, in microseconds since 1970.
     pub skipped_until_us: BTreeMap<String, i64>,
-    pub companion_columns: Arc<CompanionColumns>,
+    pub companion_columns: Arc<CoexistingColumns>,
     pub clock_offsets: Arc<ClockOffsets>,
 }
 
@@ -118,12 +118,11 @@ pub struct ClockOffset {
     pub day: i32,
 }
 
-/// Maps tables, and then a column whose rename must be noticed, to the column's companions. All tables of one shape share
-/// an entry, whose key has the hashes of their names.
+/// Maps tables, and then a column whose rename must be noticed, to all columns that the table has had at the same time as
+/// that column. All tables of one shape share an entry, whose key has the hashes of their names.
 ///
-/// The companions are all columns that the table has had at the same time as that column. The column counts as renamed if
-/// the table lacks it, and has a column that is no companion.
-pub type CompanionColumns = BTreeMap<String, BTreeMap<String, BTreeSet<String>>>;
+/// The column counts as renamed if the table lacks it, and has a column that never existed together with it.
+pub type CoexistingColumns = BTreeMap<String, BTreeMap<String, BTreeSet<String>>>;
 
 /// Checkpoints have the fields of all groups in one object. The order must stay, because the file of sequence numbers
 /// recognises its checkpoint by this text.
