@@ -137,8 +137,8 @@ impl CleanupArguments {
         let unsent = self.count_and_warn_of_unsent_rows(&mut manual_cleanup, context).await?;
         let filtered = unsent.filtered;
         let unsent = unsent.for_any_sink;
-        let spared = if self.also_unsent { 0 } else { unsent };
-        if spared > 0 && filtered > 0 {
+        let kept = if self.also_unsent { 0 } else { unsent };
+        if kept > 0 && filtered > 0 {
             self.print_unless_json(format!(
                 "{rows} {stay}, because a filter has dropped {them}\n",
                 rows = count_of(filtered, "rows"),
@@ -146,8 +146,8 @@ impl CleanupArguments {
                 them = agree(filtered, "it", "them")
             ));
         }
-        let rows = counts.iter().map(|(_, rows)| rows).sum::<u64>() - spared;
-        let mut code = if self.yes && spared > filtered {
+        let rows = counts.iter().map(|(_, rows)| rows).sum::<u64>() - kept;
+        let mut code = if self.yes && kept > filtered {
             ExitCode::from(super::FAILURE)
         } else {
             super::SUCCESS

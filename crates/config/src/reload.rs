@@ -55,7 +55,7 @@ impl PipelineFiles {
     pub fn reload(&mut self, environment: &dyn Environment) -> Vec<ConfigError> {
         let (mut wanted, mut errors) = self.load_files(environment);
         let before = std::mem::take(&mut self.accepted);
-        let is_new = |file: &LoadedPipeline| before.iter().all(|old| old.inputs != file.inputs);
+        let is_added_or_edited = |file: &LoadedPipeline| before.iter().all(|old| old.inputs != file.inputs);
         let mut refused = 0;
         loop {
             for error in &errors[refused..] {
@@ -64,7 +64,7 @@ impl PipelineFiles {
             }
             refused = errors.len();
             // A conflict is blamed on the later file. The old files do not conflict, so this loop ends.
-            wanted.sort_by_cached_key(is_new);
+            wanted.sort_by_cached_key(is_added_or_edited);
             errors.extend(find_conflicts(&wanted));
             if errors.len() == refused {
                 break;

@@ -42,11 +42,11 @@ impl Failure for Problem {
 
 /// Adds a failure to those that are shown. Returns false if its root cause is among them already.
 pub(crate) fn add_if_new(shown: &mut Vec<Diagnosis>, failure: &Diagnosis) -> bool {
-    let is_new = !shown.iter().any(|known| known.has_same_root_cause(failure));
-    if is_new {
+    let has_new_cause = !shown.iter().any(|known| known.has_same_root_cause(failure));
+    if has_new_cause {
         shown.push(failure.clone());
     }
-    is_new
+    has_new_cause
 }
 
 impl PipelineReport {

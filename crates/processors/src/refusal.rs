@@ -8,7 +8,7 @@ use super::{AnyProcessor, ProcessError, ProcessorChain};
 
 impl ProcessorChain {
     pub(super) fn with_refusing_processor(&self, mut error: ProcessError, index: usize) -> ProcessError {
-        error.progress.unused = Some(index + 1);
+        error.progress.next_processor = Some(index + 1);
         if error.problem.may_be_caused_by_mask() {
             error.progress.suspected_mask = self.processors[..index].iter().find_map(|processor| match processor {
                 AnyProcessor::Mask(mask) => mask.id_if_masked_last_event(),
@@ -23,13 +23,13 @@ impl ProcessorChain {
     }
 
     /// Runs the masks that the event has not reached on a copy of it, and takes the known parts of the record from that copy.
-    /// `unused` is the index of the first processor that has not seen the event.
+    /// `next_processor` is the index of the first processor that has not seen the event.
     #[cold]
-    pub(super) fn complete_refusal(&mut self, mut error: ProcessError, unused: usize) -> ProcessError {
+    pub(super) fn complete_refusal(&mut self, mut error: ProcessError, next_processor: usize) -> ProcessError {
         let mut event = (*error.change).clone();
         let mut partial_record = None;
-        error.progress.unused = Some(unused);
-        for processor in &mut self.processors[unused..] {
+        error.progress.next_processor = Some(next_processor);
+        for processor in &mut self.processors[next_processor..] {
             if let AnyProcessor::Mask(mask) = processor {
                 error.progress.exposes_values |= mask.mask_what_it_can(&mut event).problem.is_some();
             }

@@ -26,9 +26,9 @@ pub fn create_folder(path: &Path) -> io::Result<()> {
 /// Opens the file, and creates it and its directory if they are missing. An older file that every user can read becomes private.
 pub fn open(path: &Path, options: &mut OpenOptions) -> io::Result<File> {
     create_folder(parent_folder(path))?;
-    let is_new = tighten(path).is_err();
+    let was_missing = tighten(path).is_err();
     let file = options.create(true).mode(FILE_MODE).open(path)?;
-    if is_new {
+    if was_missing {
         give_to_folder_owner(path);
     }
     Ok(file)

@@ -67,11 +67,11 @@ impl PairingCriterion {
 
     /// Without the same id, a record may as well be that of an event before the start, or of another event of the key.
     fn may_pair_with_record(self, found: &UnpairedRecord<RecordPlace>, first_event_ms: i64) -> bool {
-        let is_new = found.record.timestamp_ms >= first_event_ms;
+        let is_since_first_event = found.record.timestamp_ms >= first_event_ms;
         match self {
             Self::IdTopicKeyValue | Self::IdTopic | Self::IdValue | Self::IdKey => true,
-            Self::TopicKeyValue | Self::TopicKeyContent => is_new,
-            Self::TopicValue | Self::TopicKey => is_new && found.fingerprint.id.is_none(),
+            Self::TopicKeyValue | Self::TopicKeyContent => is_since_first_event,
+            Self::TopicValue | Self::TopicKey => is_since_first_event && found.fingerprint.id.is_none(),
         }
     }
 }

@@ -37,7 +37,7 @@ impl UniqueIndex {
 
     /// Whether the index holds only for a status such as `processing`, or has a value that each event has anew. Only whole
     /// names count, because many events have the same `schema_version`.
-    fn spares_new_events(&self) -> bool {
+    fn admits_every_new_event(&self) -> bool {
         const NUMBERS: &str = "version aggregateversion entityversion streamversion sequence sequenceno sequencenumber \
             aggregatesequence idempotencykey";
         let is_number = |column: &String| NUMBERS.split(' ').any(|name| name == lowercase_alphanumerics(column));
@@ -45,7 +45,7 @@ impl UniqueIndex {
     }
 
     /// Whether a column's name leaves it open that each event has a new value there.
-    fn may_spare_new_events(&self) -> bool {
+    fn may_admit_every_new_event(&self) -> bool {
         (self.columns.iter()).any(|column| name_contains_any_part(column, "version sequence idempot"))
     }
 
@@ -84,7 +84,7 @@ impl OutboxFields {
                     .written_names()
                     .is_some_and(|names| names.all().any(|name| column_names_match_loosely(name, column)))
         };
-        !index.has_generated_id && !index.columns.iter().any(is_id) && !index.spares_new_events()
+        !index.has_generated_id && !index.columns.iter().any(is_id) && !index.admits_every_new_event()
     }
 
     /// A problem for each index that can swallow events.
@@ -101,7 +101,7 @@ impl OutboxFields {
         let judge = |index: &UniqueIndex| {
             let UniqueIndex { name, drop_sql, .. } = index;
             let mark = table.columns.iter().find(|column| is_of_poller(index, column));
-            match mark.filter(|_| !index.may_spare_new_events()) {
+            match mark.filter(|_| !index.may_admit_every_new_event()) {
                 Some(column) => table.build_column_problem(
                     Severity::RefusesStart,
                     diagnosis!(

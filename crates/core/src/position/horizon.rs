@@ -143,7 +143,8 @@ pub struct RowsBeforeGap {
 #[serde(default)]
 pub struct RefilledOutbox {
     /// Whether the table has had no event, so that all its rows are sent as in a backfill.
-    pub is_new: bool,
+    #[serde(rename = "is_new")]
+    pub has_had_no_event: bool,
     /// A column and its value in the first row to send; `None` if only a horizon shows that row.
     pub first: Option<(Arc<GrowingColumn>, i64)>,
     /// The column's highest value before the refill began.
@@ -153,7 +154,7 @@ pub struct RefilledOutbox {
 impl RowsBeforeGap {
     /// Whether only new tables are sent. That duplicates nothing, and no event has overtaken their rows.
     pub fn has_only_new_tables(&self) -> bool {
-        self.has_whole_log && self.missed.values().all(|table| table.is_new)
+        self.has_whole_log && self.missed.values().all(|table| table.has_had_no_event)
     }
 
     /// Whether the refill also sends the rows that the log brings afterwards. They may lie between the missed rows.

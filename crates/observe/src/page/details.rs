@@ -94,7 +94,7 @@ fn remaining_status_lines(view: &PipelineView<'_>) -> Vec<StatusLine> {
         pipeline.hide_event_keys();
     }
     pipeline.problems = Vec::new();
-    let is_new = |failure: Option<Diagnosis>| {
+    let is_not_shown_above = |failure: Option<Diagnosis>| {
         failure.is_some_and(|failure| add_if_new(&mut view.health.causes.clone(), &failure))
     };
     let mut lines = status_detail_lines(&pipeline);
@@ -102,10 +102,10 @@ fn remaining_status_lines(view: &PipelineView<'_>) -> Vec<StatusLine> {
         fact if SHOWN_ABOVE.contains(&fact) => false,
         LineSubject::Retrying => false,
         LineSubject::Restarts => pipeline.restarts > 0,
-        LineSubject::LeftOut => is_new(pipeline.left_out.clone()),
-        LineSubject::UnmarkedRows => is_new(pipeline.describe_unmarked_rows()),
-        LineSubject::KeptRows => is_new(pipeline.describe_rows_kept_by_cleanup()),
-        LineSubject::DeadLetters => is_new(pipeline.describe_open_dead_letters()),
+        LineSubject::LeftOut => is_not_shown_above(pipeline.left_out.clone()),
+        LineSubject::UnmarkedRows => is_not_shown_above(pipeline.describe_unmarked_rows()),
+        LineSubject::KeptRows => is_not_shown_above(pipeline.describe_rows_kept_by_cleanup()),
+        LineSubject::DeadLetters => is_not_shown_above(pipeline.describe_open_dead_letters()),
         _ => true,
     });
     lines

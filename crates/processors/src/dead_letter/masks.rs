@@ -36,8 +36,8 @@ impl AppliedMasks {
         let (mut earlier, mut later) = (Vec::new(), Vec::new());
         for (at, mask) in self.0.iter().filter(|(_, mask)| mask_applies_to(mask, &error.change)) {
             let has_failed =
-                |rule: &MaskRule| progress.unused == Some(at + 1) && progress.failed_paths.contains(&rule.path);
-            let names = if progress.unused.is_some_and(|unused| unused <= *at) {
+                |rule: &MaskRule| progress.next_processor == Some(at + 1) && progress.failed_paths.contains(&rule.path);
+            let names = if progress.next_processor.is_some_and(|next| next <= *at) {
                 &mut later
             } else {
                 &mut earlier

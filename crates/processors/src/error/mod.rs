@@ -48,8 +48,8 @@ pub struct ProcessError {
 /// How far an event came, so that a replay masks nothing twice.
 #[derive(Debug, Default)]
 pub(super) struct ChainProgress {
-    /// The index of the first processor that has not seen it; `None` if all have.
-    pub(super) unused: Option<usize>,
+    /// The index of the first processor that has not seen the event; `None` if all have.
+    pub(super) next_processor: Option<usize>,
     /// The rules that have failed, if a mask has refused it. They have changed nothing.
     pub(super) failed_paths: Vec<EventPath>,
     /// The event after all masks, without copies of the values that they hide; `None` if it needs no change.

@@ -122,7 +122,7 @@ impl<S: Sink> Relay<S> {
     /// Returns `Some` if another instance has taken over, or may have. Nothing more may be sent then.
     fn end_if_other_instance_took_over(&mut self, abandon: &CancellationToken) -> Option<RelayEnd> {
         let gap = self.last_turn.elapsed();
-        if self.settings.overtakable && gap >= SUSPENSION_THRESHOLD {
+        if self.settings.may_miss_takeover && gap >= SUSPENSION_THRESHOLD {
             return Some(RelayEnd::Suspended { seconds: gap.as_secs() });
         }
         self.last_turn = Instant::now();

@@ -117,7 +117,7 @@ pub(crate) struct RelayParts<S> {
     /// Whether another instance could take over from the checkpoint without this instance noticing. False with a
     /// transactional sink, because its target fences the old instance, and with a local checkpoint, because its lock
     /// cannot be lost.
-    pub overtakable: bool,
+    pub may_miss_takeover: bool,
     /// Whether this relay serves the pipeline's only sink, and so decides the pipeline's position alone.
     pub is_only_sink: bool,
     /// Whether the sink can acknowledge a record long before the records that were sent earlier.
@@ -153,7 +153,7 @@ pub(crate) struct Relay<S> {
 #[derive(Debug, Clone, Copy)]
 struct RelaySettings {
     drain_timeout: Duration,
-    overtakable: bool,
+    may_miss_takeover: bool,
     is_only_sink: bool,
 }
 
@@ -194,7 +194,7 @@ impl<S: Sink> Relay<S> {
             operator: OperatorControls::new(handles),
             settings: RelaySettings {
                 drain_timeout: delivery.drain_timeout,
-                overtakable: parts.overtakable,
+                may_miss_takeover: parts.may_miss_takeover,
                 is_only_sink: parts.is_only_sink,
             },
             last_turn: Instant::now(),

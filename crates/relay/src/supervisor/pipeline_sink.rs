@@ -90,7 +90,7 @@ impl PipelineSink {
         audit: &AuditHandle,
         (sink, window): (P::Sink, InFlightWindow),
         search_state: RefusalSearchState,
-        overtakable: bool,
+        may_miss_takeover: bool,
     ) -> RelayParts<P::Sink> {
         let pipeline = &self.pipeline;
         RelayParts {
@@ -107,7 +107,7 @@ impl PipelineSink {
             handles: Arc::clone(&self.handles),
             search_state,
             counted: 0,
-            overtakable,
+            may_miss_takeover,
             is_only_sink: false,
             acks_in_any_order: pipeline.sink.ordering().is_some(),
         }

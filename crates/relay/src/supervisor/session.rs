@@ -296,7 +296,7 @@ impl<P: PartsFactory> Supervisor<P> {
                 worst = Some(error);
             }
         }
-        let spare = self.tolerated_sink_failures();
+        let tolerated_failures = self.tolerated_sink_failures();
         let mut given_up = 0;
         for OptionalSinkEnd { sink_index, error, .. } in ends.optional {
             given_up += usize::from(error.is_some());
@@ -304,10 +304,10 @@ impl<P: PartsFactory> Supervisor<P> {
                 Some(OptionalSinkError::Suspended { seconds }) => {
                     worst = worst.or(Some(SessionError::Suspended { seconds }));
                 }
-                Some(OptionalSinkError::Halted(halt)) if given_up > spare => {
+                Some(OptionalSinkError::Halted(halt)) if given_up > tolerated_failures => {
                     return Err(self.halt_error_with_sink_name(sink_index, halt).into());
                 }
-                Some(OptionalSinkError::Sink(error)) if given_up > spare => {
+                Some(OptionalSinkError::Sink(error)) if given_up > tolerated_failures => {
                     return Err(self.error_with_sink_name(sink_index, error).into());
                 }
                 Some(OptionalSinkError::Halted(_) | OptionalSinkError::Sink(_)) | None => {}

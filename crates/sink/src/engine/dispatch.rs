@@ -352,10 +352,10 @@ impl<C: TargetClient> Dispatcher<C> {
     }
 
     fn settle_or_retry_job(&mut self, mut job: DeliveryJob, verdicts: AttemptVerdicts) {
-        let has_followers = self.per_key != RecordsPerKey::Unlimited && job.has_duplicate_keys();
+        let must_keep_key_order = self.per_key != RecordsPerKey::Unlimited && job.has_duplicate_keys();
         match verdicts {
             AttemptVerdicts::All(verdict) => {
-                if has_followers
+                if must_keep_key_order
                     && matches!(
                         verdict,
                         DeliveryVerdict::Later { .. } | DeliveryVerdict::Forbidden { .. }
@@ -368,7 +368,7 @@ impl<C: TargetClient> Dispatcher<C> {
             }
             AttemptVerdicts::Each(mut verdicts) => {
                 assert_eq!(verdicts.len(), job.items.len(), "a verdict for each record");
-                if has_followers {
+                if must_keep_key_order {
                     verdicts = requeue_later_records_of_key(&mut self.queues, &mut job, verdicts);
                 }
                 self.settle_or_retry_each_record(job, verdicts);

@@ -512,11 +512,11 @@ impl PgoutputAssembler {
     fn advance_past_message_if_new(&mut self, end: Lsn, sent: &[u8]) -> Result<bool, PostgresError> {
         let landmark = log_identity_marker_of_message(end, sent);
         self.verify_log_identity(|| landmark)?;
-        let is_new = end > self.position.base;
-        if is_new {
+        let is_past_position = end > self.position.base;
+        if is_past_position {
             (self.position.base, self.position.landmark, self.moved) = (end, Some(landmark), true);
         }
-        Ok(is_new)
+        Ok(is_past_position)
     }
 
     fn begin_transaction(&mut self, commit: Lsn, commit_time_us: i64, xid: u32) -> Result<(), PostgresError> {

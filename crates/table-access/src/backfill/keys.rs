@@ -174,10 +174,10 @@ impl<'a> KeyPageReader<'a> {
                 )
             });
         }
-        let is_new = |row: &SortedRow| !self.done.contains(&row.identity.low_64_bits_be());
-        group.sort_by_key(is_new);
+        let is_unsent = |row: &SortedRow| !self.done.contains(&row.identity.low_64_bits_be());
+        group.sort_by_key(is_unsent);
         let listed: Arc<[_]> = group.iter().map(|row| row.identity.low_64_bits_be()).collect();
-        for (row, count) in group.iter_mut().zip(1..).filter(|(row, _)| is_new(row)) {
+        for (row, count) in group.iter_mut().zip(1..).filter(|(row, _)| is_unsent(row)) {
             let cursor = if count < listed.len() {
                 self.planned.build_cursor(
                     &before,

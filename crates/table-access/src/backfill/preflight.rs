@@ -91,14 +91,14 @@ async fn check_existing_rows_of_new_table(
 ) -> Option<Finding> {
     let table = &stored.table;
     let name = &stored.name;
-    let is_new = old_rows.is_new_table(table.name_case, &table.schema, &table.name);
+    let is_new_table = old_rows.is_new_table(table.name_case, &table.schema, &table.name);
     let is_copied = is_copied && !old_rows.is_backfilled_or_skipped(&table.schema, &table.name);
-    if !is_new && !is_copied || stored.selection == SelectedAs::Outbox && old_rows.is_left_to_first_start {
+    if !is_new_table && !is_copied || stored.selection == SelectedAs::Outbox && old_rows.is_left_to_first_start {
         return None;
     }
     let rows = connection.describe_row_count(stored).await?;
     let published = format!("`{name}` has {rows}, which are published when it joins the publication");
-    Some(match (is_copied, is_new) {
+    Some(match (is_copied, is_new_table) {
         (true, true) => Finding::warning(EXISTING, format!("{published}; `existing_rows: skip` leaves them out")),
         (true, false) => Finding::good(EXISTING, published),
         (false, _) => {

@@ -39,7 +39,7 @@ fn missed_outboxes(past: PipelinePast<'_>) -> BTreeMap<Arc<str>, RefilledOutbox>
     let missed = compared.into_iter().flat_map(|compared| compared.missed_rows());
     let refilled = missed.map(|(name, table, missed)| {
         let refilled = RefilledOutbox {
-            is_new: table.is_new,
+            has_had_no_event: table.is_new,
             first: missed.first.clone(),
             highest: None,
         };

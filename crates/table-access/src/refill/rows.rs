@@ -32,7 +32,7 @@ pub(crate) fn uncertain_rows_condition(
     let after_horizon = after_horizon_condition(table, time, marks, before);
     let missed = before.missed.get(&name_in_log(&table.table));
     let Some((column, first)) = missed.and_then(|missed| missed.first.as_ref()) else {
-        return Ok(after_horizon.filter(|_| missed.is_none_or(|missed| !missed.is_new)));
+        return Ok(after_horizon.filter(|_| missed.is_none_or(|missed| !missed.has_had_no_event)));
     };
     let quoted = &table.columns[table.column_index(&column.name, "restore that column")?].quoted;
     let from_first = format!("{quoted} >= {}", sql_literal(column, *first));

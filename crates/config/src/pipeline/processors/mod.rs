@@ -92,9 +92,9 @@ pub(super) fn define_processor_id_key(default: &str) -> ConfigKey<String> {
 /// Rejects an id that another processor also sets. Processors with the default id share that id in metrics.
 pub(super) fn check_processor_id_unique(reader: &mut ConfigReader<'_>, id: &mut KeyValue<String>) {
     if let (Ok(name), true) = (&id.value, id.is_set()) {
-        let is_new = reader.facts.processor_ids.insert(name.clone());
+        let is_unique = reader.facts.processor_ids.insert(name.clone());
         id.reject_if_set_but_not_allowed(
-            is_new,
+            is_unique,
             reader,
             "another processor has this id: choose another id, or remove the key",
         );

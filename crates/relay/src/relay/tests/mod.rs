@@ -274,7 +274,7 @@ fn start_with(
         audit_sender: audit.open_sender(pipeline.sink.id(), acks.clone()),
         search_state,
         counted: 0,
-        overtakable: false,
+        may_miss_takeover: false,
         acks_in_any_order: false,
         is_only_sink,
     });

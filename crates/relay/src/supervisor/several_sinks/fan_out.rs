@@ -92,14 +92,14 @@ pub(in crate::supervisor) struct SinkChannels {
 impl FanOut {
     /// Creates the channels for all sinks. `acked` receives each position that satisfies the commit policy, and is
     /// closed when all sinks have ended. `quorum_lost` is cancelled when this session can no longer satisfy the policy.
-    /// `followers` gets the task that collects the positions of the sinks.
+    /// `position_collector` gets the task that collects the positions of the sinks.
     pub(in crate::supervisor) fn new(
         sinks: &[PipelineSink],
         policy: CommitPolicy,
         handles: &Arc<PipelineHandles>,
         acked: watch::Sender<Option<Checkpoint>>,
         quorum_lost: CancellationToken,
-        followers: &mut JoinSet<()>,
+        position_collector: &mut JoinSet<()>,
     ) -> (Self, Vec<SinkChannels>) {
         let required: Vec<bool> = sinks.iter().map(|configured| configured.is_waited_for).collect();
         let combiner = Arc::new(ProgressCombiner {
@@ -127,7 +127,7 @@ impl FanOut {
             (sink, SinkChannels { batches, acked })
         });
         let (senders, sink_channels) = channel_ends.unzip();
-        followers.spawn({
+        position_collector.spawn({
             let combiner = Arc::clone(&combiner);
             async move {
                 while following.join_next().await.is_some() {}

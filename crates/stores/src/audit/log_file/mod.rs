@@ -312,9 +312,9 @@ fn open_current_file(path: &Path, last: Option<HashChainHead>) -> Result<OpenFil
         path: path.to_owned(),
         source,
     };
-    let is_new = !path.exists();
+    let was_missing = !path.exists();
     let mut file = private_file::open(path, OpenOptions::new().read(true).append(true)).map_err(failed)?;
-    if is_new {
+    if was_missing {
         sync_folder(parent_folder(path)).map_err(failed)?;
     }
     let size = complete_lines_len(&mut file).map_err(failed)?;
