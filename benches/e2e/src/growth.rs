@@ -10,7 +10,7 @@ use crate::event::{Expected, Keys};
 use crate::many_pipelines;
 use crate::pipeline::{Delivery, Pipeline};
 use crate::postgres::{PUBLICATION, Postgres, Way};
-use crate::process::Usage;
+use crate::process::print_usage;
 use crate::results::{Growth, Results, Size};
 
 pub const BACKLOGS: [u64; 4] = [10_000, 100_000, 1_000_000, 5_000_000];
@@ -47,7 +47,7 @@ pub fn of_backlogs<'a, 'b: 'a>(
             }
             let usage = waiting.drain(bench, &bench.unique_name(), Way::Tcp, Delivery::AtLeastOnce)?;
             size.events = waiting.expected.count();
-            report("growth-backlog", size.size, &usage);
+            print_usage("growth-backlog", size.size, &usage);
             size.runs.push(usage);
         }
     }
@@ -121,20 +121,10 @@ fn of_table(bench: &Bench, server: &Postgres, columns: u64, headers: &[u64]) -> 
             };
             let usage = bench.verified_drain(&[pipeline], crate::kafka::PARTITIONS, &all)?;
             backlog.borrow_mut().drop_slot(&slot)?;
-            report(&format!("{columns} columns, headers"), count, &usage);
+            print_usage(&format!("{columns} columns, headers"), count, &usage);
             size.runs.push(usage);
         }
         sizes.push(size);
     }
     Ok(sizes)
-}
-
-pub fn report(row: &str, size: u64, usage: &Usage) {
-    eprintln!(
-        "{row}: {size}: {:.2} s, CPU {:.2} s, peak {:.1} MB, {} threads",
-        usage.seconds,
-        usage.cpu_seconds,
-        usage.peak_rss_bytes as f64 / 1e6,
-        usage.threads
-    );
 }

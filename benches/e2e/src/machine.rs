@@ -7,6 +7,7 @@ use crate::bench::Bench;
 use crate::error::BenchError;
 use crate::mysql::Mysql;
 use crate::postgres::Postgres;
+use crate::process::cores;
 use crate::results::Origin;
 use crate::servers::programs;
 
@@ -55,11 +56,6 @@ pub fn describe(bench: &Bench, postgres: &Postgres, mysqls: &[Mysql]) -> Result<
         .into_iter()
         .map(|(name, value)| (name.to_owned(), value.trim().to_owned()))
         .collect())
-}
-
-/// Number of cores, which all processes share.
-pub fn cores() -> usize {
-    std::thread::available_parallelism().map_or(1, usize::from)
 }
 
 /// The value of a line `name : value`.

@@ -79,7 +79,11 @@ fn main() -> ExitCode {
 /// Runs the groups of result rows one after another on the same servers. Each group removes its backlog, or the next
 /// group would read it again.
 fn measure() -> Result<(), BenchError> {
-    let bench = Bench::new(Settings::from_environment()?)?;
+    let bench = Bench::new(Settings::from_environment(|name| match name {
+        "targets" => targets::ROWS.to_vec(),
+        "page" => page::shown_rows(),
+        _ => vec![name],
+    })?)?;
     let server = Postgres::from_environment()?;
     let mysqls = [
         Mysql::from_environment(Flavor::Mysql)?,

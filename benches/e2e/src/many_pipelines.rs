@@ -7,10 +7,9 @@ use std::time::{Duration, Instant};
 use crate::backlogs_postgres::{self, Waiting};
 use crate::bench::Bench;
 use crate::error::BenchError;
-use crate::growth::report;
 use crate::pipeline::Pipeline;
 use crate::postgres::{Backlog, Way};
-use crate::process::Usage;
+use crate::process::{Usage, print_usage};
 use crate::results::{Growth, Results, Size};
 
 /// Numbers of pipelines in one process. Together they publish [`EVENTS`] events.
@@ -37,7 +36,7 @@ pub fn measure<'a, 'b: 'a>(
     let (mut starting, mut busy) = (PIPELINES.map(|count| Size::new(count, 0)), Vec::new());
     for (size, backlog) in idle.iter_mut().zip(backlogs()) {
         let usage = idling(bench, single.backlog, size.size)?;
-        report("growth-pipelines, idle", size.size, &usage);
+        print_usage("growth-pipelines, idle", size.size, &usage);
         size.runs.push(usage);
         busy.push(Size::new(size.size, size.size * waiting(backlog).expected.count()));
     }
@@ -45,7 +44,7 @@ pub fn measure<'a, 'b: 'a>(
         for ((starting, busy), backlog) in starting.iter_mut().zip(&mut busy).zip(backlogs()) {
             for (row, size, waiting) in [("one event", starting, &single), ("busy", busy, &waiting(backlog))] {
                 let usage = draining_together(bench, waiting, size.size)?;
-                report(&format!("growth-pipelines, {row}"), size.size, &usage);
+                print_usage(&format!("growth-pipelines, {row}"), size.size, &usage);
                 size.runs.push(usage);
             }
         }

@@ -172,7 +172,7 @@ impl Backlog<'_> {
         ))
     }
 
-    /// Returns a function that commits a range of events as rows: see [`crate::latency`].
+    /// Returns a function that commits a range of events as rows, for the latency rows.
     pub fn committer(&mut self, pad: usize) -> Result<impl FnMut(u64, u64) -> Result<(), BenchError>, BenchError> {
         let mut conn = self.mysql.conn(&self.name)?;
         let statement = format!(

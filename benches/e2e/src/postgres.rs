@@ -205,7 +205,7 @@ impl Backlog<'_> {
         Ok(())
     }
 
-    /// Returns a function that commits a range of events as messages: see [`crate::latency`].
+    /// Returns a function that commits a range of events as messages, for the latency rows.
     pub fn committer(&mut self, pad: usize) -> Result<impl FnMut(u64, u64) -> Result<(), BenchError>, BenchError> {
         let mut client = self.postgres.client(&self.name)?;
         let statement = format!(

@@ -291,6 +291,21 @@ impl BrokerProcesses {
     }
 }
 
+pub fn print_usage(row: &str, size: u64, usage: &Usage) {
+    eprintln!(
+        "{row}: {size}: {:.2} s, CPU {:.2} s, peak {:.1} MB, {} threads",
+        usage.seconds,
+        usage.cpu_seconds,
+        usage.peak_rss_bytes as f64 / 1e6,
+        usage.threads
+    );
+}
+
+/// Returns the number of cores, which all processes share.
+pub fn cores() -> usize {
+    std::thread::available_parallelism().map_or(1, usize::from)
+}
+
 /// Busy time of all cores since boot. Time stolen by a hypervisor counts as busy, because no process here could use it.
 pub fn machine_cpu_seconds() -> f64 {
     let stat = fs::read_to_string("/proc/stat").unwrap_or_default();

@@ -5,8 +5,13 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::machine::cores;
-use crate::process::Usage;
+use crate::process::{Usage, cores};
+
+/// The places of the sides in a comparison with Debezium. In other comparisons, only the first two hold.
+pub const MEASURED: usize = 0;
+pub const BASELINE: usize = 1;
+pub const DEFAULT_DEBEZIUM: usize = 2;
+pub const PLAIN_CLIENT: usize = 3;
 
 /// The date, commit, machine and versions of a measurement, by name.
 pub type Origin = BTreeMap<String, String>;

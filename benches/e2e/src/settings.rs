@@ -4,7 +4,6 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use crate::error::{BenchError, Tried};
-use crate::{page, targets};
 
 /// The settings of a run.
 #[derive(Debug, Clone)]
@@ -15,7 +14,7 @@ pub struct Settings {
     pub only: Vec<String>,
     /// Use a twentieth of the events, only to test the benchmark itself. The figures are then meaningless.
     pub quick: bool,
-    /// A drain of a [shape](crate::shapes) is stopped after this time.
+    /// A drain of a shape is stopped after this time.
     pub cap: Duration,
     /// Whether an earlier run has warmed up the broker.
     pub is_warm: bool,
@@ -32,9 +31,11 @@ pub struct Settings {
 }
 
 impl Settings {
+    /// `expand_row_name` returns the rows that a name in `ONLY` stands for.
+    ///
     /// # Errors
     /// A variable is not a valid number, or does not name a binary.
-    pub fn from_environment() -> Result<Self, BenchError> {
+    pub fn from_environment(expand_row_name: fn(&str) -> Vec<&str>) -> Result<Self, BenchError> {
         let text = |name| std::env::var(name).ok().filter(|value| !value.is_empty());
         let quick = text("QUICK").is_some();
         let number = |name, default: usize| match text(name) {
@@ -66,11 +67,7 @@ impl Settings {
             only: only
                 .split([',', ' '])
                 .filter(|name| !name.is_empty())
-                .flat_map(|name| match name {
-                    "targets" => targets::ROWS.to_vec(),
-                    "page" => page::shown_rows(),
-                    _ => vec![name],
-                })
+                .flat_map(expand_row_name)
                 .map(str::to_owned)
                 .collect(),
             quick,

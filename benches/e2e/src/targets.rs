@@ -1,8 +1,9 @@
 //! The project's targets for speed and memory, and the verdicts on them.
 
 use crate::process::Usage;
-use crate::results::{Comparison, Latency, Quantiles, Results, Side, Verdict, median};
-use crate::shapes::{BASELINE, DEFAULT_DEBEZIUM, MEASURED, PLAIN_CLIENT};
+use crate::results::{
+    BASELINE, Comparison, DEFAULT_DEBEZIUM, Latency, MEASURED, PLAIN_CLIENT, Quantiles, Results, Side, Verdict, median,
+};
 
 /// The rows that `ONLY=targets` selects.
 pub const ROWS: [&str; 17] = [

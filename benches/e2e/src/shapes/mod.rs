@@ -19,7 +19,6 @@ mod scenarios;
 mod topic_set;
 
 pub use cluster::Cluster;
-pub use scenarios::{BASELINE, DEFAULT_DEBEZIUM, MEASURED, PLAIN_CLIENT};
 
 use crate::bench::Bench;
 use crate::debezium::Mode;

@@ -5,7 +5,7 @@ use super::cluster::Cluster;
 use super::drain::{self, Arrivals};
 use super::outbox::{Cells, Outbox};
 use super::peer::Peer;
-use super::scenarios::{MEASURED, Scenario, Side};
+use super::scenarios::{Scenario, Side};
 use super::topic_set::{Layout, ONE_TOPIC, TopicSet};
 use crate::bench::Bench;
 use crate::compare::{Row, Way, alternate};
@@ -17,7 +17,7 @@ use crate::pipeline::{Delivery, Pipeline, Tailpost, kafka_sink};
 use crate::postgres::Postgres;
 use crate::process::Usage;
 use crate::producer;
-use crate::results::{Comparison, Latency, Results};
+use crate::results::{Comparison, Latency, MEASURED, Results};
 use crate::warm::Settling;
 
 pub fn measure(

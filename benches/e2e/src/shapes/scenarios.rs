@@ -21,12 +21,6 @@ pub enum Side {
     Build(usize),
 }
 
-/// The places of the sides in a comparison with Debezium. In other comparisons, only the first two hold.
-pub const MEASURED: usize = 0;
-pub const BASELINE: usize = 1;
-pub const DEFAULT_DEBEZIUM: usize = 2;
-pub const PLAIN_CLIENT: usize = 3;
-
 /// A scenario has the rows `NAME-backlog` and `NAME-latency`.
 pub struct Scenario {
     pub name: &'static str,
