@@ -1,5 +1,7 @@
-//! Tests of behaviour that only one database has. The tests in `guarantees` run on all databases.
+//! Tests of behaviour that only one database has, and of the driver that starts each source.
+//! The tests in `guarantees` run on all databases.
 
 mod mongodb;
 pub(crate) mod mysql;
 pub(crate) mod postgres;
+mod start_order;

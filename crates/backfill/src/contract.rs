@@ -10,7 +10,7 @@ use tailpost_source::backfill_plan::BackfillPlan;
 use tailpost_source::ownership::waiting_rows::OutboxWithRows;
 use tailpost_source::{LogEnd, SourceError, TableError};
 
-use super::log_redirect::BackfillChannels;
+use super::Backfill;
 use super::preflight::ExistingRowsCheck;
 use super::refill::survey::{PipelinePast, RefillOutlook, RefillSurvey};
 use super::row_sender::RowSender;
@@ -22,7 +22,7 @@ pub trait Rows: Send + Sync {
     fn take_snapshot<'a: 'b, 'b>(
         &'a self,
         plan: &'a BackfillPlan,
-        start: &'b BackfillChannels,
+        start: &'b Backfill<'_>,
     ) -> BoxFuture<'b, Result<Box<dyn Snapshot + 'a>, SourceError>>;
 
     /// The facts about the refill of the present gap. Fails if no refill is possible.

@@ -6,7 +6,6 @@ use tailpost_config::Pipeline;
 use tailpost_core::position::{BackfillScope, Checkpoint, TableCursor};
 use tailpost_core::report::finding::Finding;
 use tailpost_core::report::{Failure, diagnosis};
-use tailpost_source::RecoveryOverride;
 use tailpost_source::backfill_plan::{BackfillPlan, BackfillPurpose};
 
 use super::ExistingRowsDecision;
@@ -37,7 +36,7 @@ pub async fn check_new_tables(rows: &dyn Rows, pipeline: &Pipeline, checkpoint: 
         source,
         purpose: BackfillPurpose::Pipeline(Box::new(pipeline.clone())),
     });
-    let old_rows = ExistingRowsDecision::new(&plan, checkpoint, RecoveryOverride::Nothing, false);
+    let old_rows = ExistingRowsDecision::new(&plan, checkpoint, false);
     let resumed = old_rows.resumed.iter();
     let resumed = resumed.filter(|position| position.refill.is_none() && plan.backfill_settings().is_some());
     let resumed = resumed.map(|position| (position.scope.as_deref(), position.after.as_ref()));

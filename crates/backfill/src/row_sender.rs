@@ -15,33 +15,32 @@ use tailpost_core::report::{Failure, RecoveryAction};
 use tailpost_source::backfill_plan::BackfillPlan;
 use tailpost_source::progress::preparation::note_work;
 use tailpost_source::replay::rows::RowReplay;
-use tailpost_source::{BatchSender, RecoveryOverride, SourceError, TableError};
+use tailpost_source::{BatchSender, SourceError, TableError};
 use tokio::time::{Instant, timeout};
 
 use super::inserted::InsertedRows;
 use super::lock_watch::run_unless_blocking_others;
-use super::log_redirect::{BackfillChannels, RedirectedLogStream};
 use super::{empty_batch, position_from_backfill};
-use crate::{Rows, Snapshot};
+use crate::{Backfill, Rows, Snapshot, StreamBesideBackfill};
 
 pub const BATCH_EVENTS: usize = 1024;
 /// The time between two log lines about the progress.
 pub const PROGRESS_INTERVAL: Duration = Duration::from_secs(30);
 
-/// Hands over the rows after the diverted position. Returns false if the source's stream ended first.
+/// Hands over the rows after the backfill's position. Returns false if the source's stream ended first.
 pub(crate) async fn send_remaining_rows(
     rows: &dyn Rows,
     plan: &BackfillPlan,
-    diverted: &mut BackfillChannels,
+    backfill: &mut Backfill<'_>,
     stall_timeout: Duration,
 ) -> Result<bool, SourceError> {
-    let BackfillChannels {
+    let Backfill {
         log,
         stream,
         position,
         history,
         ..
-    } = diverted;
+    } = backfill;
     // The log's position is saved before anything else, as at every first start.
     let mut start = Some(empty_batch(history.at(position_from_backfill(position))));
     // The stream's batches must wait meanwhile: they have the first rows that the backfill must leave out.
@@ -55,14 +54,14 @@ pub(crate) async fn send_remaining_rows(
     if start.is_some() {
         return Ok(false);
     }
-    let snapshot = rows.take_snapshot(plan, diverted).await?;
-    let is_sent = send_snapshot(snapshot, plan, diverted, stall_timeout).await?;
+    let snapshot = rows.take_snapshot(plan, backfill).await?;
+    let is_sent = send_snapshot(snapshot, plan, backfill, stall_timeout).await?;
     if !is_sent || plan.replay_settings().is_some() {
         return Ok(is_sent);
     }
-    let BackfillChannels {
+    let Backfill {
         log, stream, position, ..
-    } = diverted;
+    } = backfill;
     // The log's position is handed over only afterwards, so that it proves a complete backfill.
     let rows = position.rows;
     let total = position.total;
@@ -88,17 +87,17 @@ pub(crate) async fn send_remaining_rows(
 pub(crate) async fn send_snapshot(
     mut snapshot: Box<dyn Snapshot + '_>,
     plan: &BackfillPlan,
-    diverted: &mut BackfillChannels,
+    backfill: &mut Backfill<'_>,
     stall_timeout: Duration,
 ) -> Result<bool, SourceError> {
-    let is_accepted = diverted.recovery == RecoveryOverride::AcceptGap;
-    let BackfillChannels {
+    let is_accepted = backfill.accepts_gap;
+    let Backfill {
         log,
         stream,
         position,
         history,
         ..
-    } = diverted;
+    } = backfill;
     let Some(inserted) = collect_inserts_from_log(&mut *snapshot, stream, &position.log).await? else {
         return Ok(false);
     };
@@ -123,7 +122,7 @@ pub(crate) async fn send_snapshot(
 /// Reads the log from `start` to the snapshot's end. Returns `None` if the stream ended first.
 pub(crate) async fn collect_inserts_from_log(
     snapshot: &mut dyn Snapshot,
-    stream: &mut RedirectedLogStream,
+    stream: &mut StreamBesideBackfill,
     start: &Position,
 ) -> Result<Option<InsertedRows>, SourceError> {
     let (identify, mut inserted, mut reached) = (snapshot.insert_identifier(), InsertedRows::new()?, start.clone());

@@ -6,7 +6,6 @@ use tailpost_config::ExistingRows;
 use tailpost_core::position::{BackfillPosition, BackfillScope, Checkpoint};
 use tailpost_core::row::{NameCase, Table};
 use tailpost_core::scope::Scope;
-use tailpost_source::RecoveryOverride;
 use tailpost_source::backfill_plan::{BackfillPlan, BackfillPurpose};
 
 /// The decision of one start about the rows that the tables already have.
@@ -23,13 +22,8 @@ pub struct ExistingRowsDecision {
 }
 
 impl ExistingRowsDecision {
-    pub fn new(
-        plan: &Arc<BackfillPlan>,
-        checkpoint: Option<&Checkpoint>,
-        recovery: RecoveryOverride,
-        is_past_backfill: bool,
-    ) -> Self {
-        let checkpoint = checkpoint.filter(|_| recovery != RecoveryOverride::FromSlot);
+    /// `checkpoint` is `None` also if the start sets it aside.
+    pub fn new(plan: &Arc<BackfillPlan>, checkpoint: Option<&Checkpoint>, is_past_backfill: bool) -> Self {
         let resumed = checkpoint.and_then(|saved| saved.backfill_position()).cloned();
         let earlier = match (checkpoint, &resumed) {
             (None, _) => (!is_past_backfill).then(Scope::default),

@@ -60,7 +60,6 @@ impl DirectSource {
             stop: CancellationToken::new(),
             claim: StartPositionSource::Known { shared: false },
             source_handle: SourceHandle::new(Arc::clone(&handles)),
-            diversion: None,
         };
         log.batches.set_replay_filter_if_unset(plan.filter.as_ref());
         let options = SourceOptions {

@@ -11,15 +11,16 @@ use tailpost_core::position::{Checkpoint, ClusterTime, DatabaseKind, FirstRun, P
 use tailpost_core::report::finding::Finding;
 use tailpost_facts::{OutboxSize, RetainedLog};
 use tailpost_source::contract::{
-    DatabaseLeftovers, DocumentStore, FirstStart, GivenPosition, GivenPositionError, LogPositions, OwnershipEvidence,
-    Removal, ReplayableLog, SetupCheck, Source, StorageSizes, StreamRequest, TemporaryReaderStart, TemporaryReaders,
-    TestEvents,
+    DatabaseLeftovers, DocumentStore, GivenPosition, GivenPositionError, LogPositions, OwnershipEvidence, Removal,
+    ReplayableLog, SetupCheck, SetupRequest, Source, StorageSizes, TemporaryReaderStart, TemporaryReaders, TestEvents,
 };
 use tailpost_source::select::ChangeSelector;
-use tailpost_source::{LogChannel, LogEnd, PipelineIdentity, PositionOrTraces, SourceError};
+use tailpost_source::start::ReaderProfile;
+use tailpost_source::{LogEnd, SourceError};
 
+use super::session::OplogServer;
 use super::start::{find_replay_start, resolve_given_time};
-use super::{MongodbServer, collections, preflight, stream_oplog, test_events};
+use super::{MongodbServer, collections, preflight, test_events};
 
 /// The adapter for MongoDB.
 #[derive(Debug)]
@@ -36,12 +37,10 @@ impl MongodbSource {
 }
 
 impl Source for MongodbSource {
-    fn stream<'a>(
-        &'a self,
-        request: StreamRequest<'a>,
-        log: &'a mut LogChannel,
-    ) -> BoxFuture<'a, Result<(), SourceError>> {
-        Box::pin(stream_oplog(&self.config, request, log))
+    type Server = OplogServer;
+
+    fn connect<'a>(&'a self, reader: &'a Arc<ReaderProfile>) -> BoxFuture<'a, Result<OplogServer, SourceError>> {
+        Box::pin(async move { Ok(OplogServer::connect(&self.config, reader).await?) })
     }
 }
 
@@ -52,13 +51,10 @@ impl DocumentStore for MongodbSource {
 }
 
 impl SetupCheck for MongodbSource {
-    fn check_setup<'a>(
-        &'a self,
-        identity: &'a PipelineIdentity,
-        _first_start: Option<FirstStart<'a>>,
-        beginning: Option<&'a PositionOrTraces>,
-    ) -> BoxFuture<'a, Vec<Finding>> {
-        Box::pin(preflight::check_mongodb_setup(&self.config, identity, beginning))
+    const LOG_SUBJECT: &'static str = "start";
+
+    fn check_setup<'a>(&'a self, request: SetupRequest<'a, OplogServer>) -> BoxFuture<'a, Vec<Finding>> {
+        Box::pin(preflight::check_mongodb_setup(&self.config, request))
     }
 }
 
@@ -133,7 +129,14 @@ impl Removal for MongodbSource {
         &'a self,
         evidence: OwnershipEvidence<'a>,
     ) -> BoxFuture<'a, Result<DatabaseLeftovers, SourceError>> {
-        Box::pin(preflight::find_objects_to_remove(&self.config, evidence))
+        // The server keeps nothing of its readers. Only the checkpoint's store shows whether the pipeline runs.
+        let unchecked = "whether open transactions have written events";
+        Box::pin(std::future::ready(Ok(DatabaseLeftovers {
+            may_hold_events: true,
+            risk: evidence.describe_deselected_patterns(),
+            unchecked: Vec::from_iter(evidence.saved.map(|_| unchecked.to_owned())),
+            ..DatabaseLeftovers::default()
+        })))
     }
 }
 

@@ -4,7 +4,6 @@ use std::error::Error;
 
 use mongodb::error::ErrorKind;
 use tailpost_clients::password::PasswordError;
-use tailpost_core::delivery::{DeliveryError, DeliveryErrorKind};
 use tailpost_core::position::ClusterTime;
 use tailpost_core::report::error_text::one_line_excerpt;
 use tailpost_core::report::{Diagnosis, Failure, RecoveryAction, diagnosis};
@@ -84,10 +83,6 @@ pub enum MongodbError {
     NewElection,
     #[error("nothing could be handed over to the sink for {0} s, so tailpost closed the change stream")]
     Stalled(u64),
-    #[error("cannot take the lock in the checkpoint's store")]
-    Lock(#[source] DeliveryError),
-    #[error("another instance of this pipeline has the lock in the checkpoint's store")]
-    LockTaken,
     #[error("the oplog no longer has cluster time {0}, so the events after the checkpoint may be gone")]
     #[remedy("{remedies}", remedies = self.remedies())]
     RolledOver(ClusterTime),
@@ -183,17 +178,13 @@ impl DatabaseError for MongodbError {
     #[deny(clippy::wildcard_enum_match_arm)]
     fn fault(&self) -> Fault {
         match self {
-            Self::Password(_) | Self::Unavailable { .. } | Self::StreamEnded | Self::NewElection | Self::LockTaken => {
+            Self::Password(_) | Self::Unavailable { .. } | Self::StreamEnded | Self::NewElection => {
                 Fault::RETRY.of_setup()
             }
             Self::Stalled(_) => Fault::new(RecoveryAction::RetryWhenThereIsRoom).of_setup(),
             Self::Server { .. } => Fault::RETRY.of_setup(),
             Self::Refused { .. } => Fault::HALT.of_setup(),
             Self::Login { may_renew, .. } => Fault::retry_if(*may_renew).of_setup().denied_if(!may_renew),
-            Self::Lock(error) => {
-                let is_temporary = error.kind == DeliveryErrorKind::Unavailable;
-                Fault::retry_if(is_temporary).of_setup().denied_if(!is_temporary)
-            }
             Self::Denied { .. } => Fault::HALT.of_setup().denied_if(true),
             Self::RolledOver(_) => Fault::gap(GapKind::LostLog).maybe_overtaken(),
             Self::OtherHistory { .. } | Self::Replaced(_) => Fault::gap(GapKind::OtherLog),

@@ -1,46 +1,41 @@
-//! The facts about MongoDB for `tailpost check` and `tailpost remove`.
+//! The facts about MongoDB for `tailpost check`.
+
+use std::sync::Arc;
 
 use bson::doc;
-use tailpost_backfill::check_halt;
 use tailpost_config::syntax::quantity::format_duration;
 use tailpost_config::{MongodbSourceConfig, MongodbStart};
 use tailpost_core::report::finding::Finding;
 use tailpost_core::report::{Failure, diagnosis};
-use tailpost_source::contract::{DatabaseLeftovers, OwnershipEvidence};
-use tailpost_source::{PipelineIdentity, PositionOrTraces, RecoveryOverride, SourceError};
-use tailpost_stores::checkpoints::lock::request_checkpoint_lock;
+use tailpost_source::contract::SetupRequest;
 
+use super::MongodbError;
 use super::collections::compare_with_selection;
 use super::error::KEEP_OPLOG;
 use super::oplog::{HiddenOplog, OplogExtent};
-use super::server::MongodbServer;
-use super::start::{OplogStart, ServerFacts};
-use super::{MongodbError, reject_foreign_checkpoint};
-use crate::MongodbSource;
+use super::session::OplogServer;
+use super::start::OplogStart;
 
 const OPLOG: &str = "oplog";
 
-/// `beginning` is `None` if the checkpoint could not be read.
 pub(crate) async fn check_mongodb_setup(
-    config: &MongodbSourceConfig,
-    identity: &PipelineIdentity,
-    beginning: Option<&PositionOrTraces>,
+    config: &Arc<MongodbSourceConfig>,
+    request: SetupRequest<'_, OplogServer>,
 ) -> Vec<Finding> {
     let mut findings = Vec::new();
-    if let Err(error) = Box::pin(run_checks(config, identity, beginning, &mut findings)).await {
+    if let Err(error) = Box::pin(run_checks(config, request, &mut findings)).await {
         findings.push(Finding::bad(&config.dsn.servers, error.diagnosis()));
     }
     findings
 }
 
 async fn run_checks(
-    config: &MongodbSourceConfig,
-    identity: &PipelineIdentity,
-    beginning: Option<&PositionOrTraces>,
+    config: &Arc<MongodbSourceConfig>,
+    request: SetupRequest<'_, OplogServer>,
     findings: &mut Vec<Finding>,
 ) -> Result<(), MongodbError> {
-    let server = &MongodbServer::connect(&config.dsn).await?;
-    let facts = &ServerFacts::query(server, config).await?;
+    let mut connected = OplogServer::connect(config, request.reader).await?;
+    let OplogStart { server, facts, .. } = connected.with_facts().await?;
     let topology = &facts.topology;
     let build = server
         .run_command("read the server's version", "admin", doc! {"buildInfo": 1})
@@ -84,32 +79,10 @@ async fn run_checks(
         let more = more.map(|more| format!(" and {more} more")).unwrap_or_default();
         findings.push(Finding::good("tables", format!("`{first}`{more}")));
     }
-    findings.extend(coverage.into_findings(beginning.is_some_and(|beginning| beginning.from.is_none())));
-    let Some(beginning) = beginning else { return Ok(()) };
-    match Box::pin(OplogStart { server, config, facts }.plan(identity, beginning, RecoveryOverride::Nothing)).await {
-        Ok(plan) => {
-            findings.extend(plan.approved.findings());
-            if let Err(error) = server
-                .try_next_events(&config.outbox, plan.position.resume_time())
-                .await
-            {
-                findings.push(Finding::bad("start", error.diagnosis()));
-            }
-            findings.extend(
-                plan.describe_missing_checkpoint(config.start)
-                    .map(|text| Finding::warning("first start", text)),
-            );
-            if let Some(point) = plan.start_point(config.start, facts) {
-                findings.extend(identity.check_first_start(&point).await);
-            }
-        }
-        Err(error) => {
-            let rows = MongodbSource::new(config);
-            findings.extend(Box::pin(check_halt(&rows, identity, "start", error, Some(beginning))).await);
-        }
-    }
-    if config.start == MongodbStart::Latest {
-        findings.extend(identity.checkpoint_loss_risk_warning(beginning.from.is_some()));
+    findings.extend(coverage.into_findings(request.is_known_to_lack_checkpoint()));
+    if let Some(check_start) = request.check_start {
+        findings.extend(check_start(connected).await);
+        findings.extend(request.loss_risk.filter(|_| config.start == MongodbStart::Latest));
     }
     Ok(())
 }
@@ -129,37 +102,4 @@ fn check_oplog_window(oplog: OplogExtent) -> Finding {
         OPLOG,
         diagnosis!("{text}. A longer outage of tailpost loses events").with_remedy(KEEP_OPLOG),
     )
-}
-
-/// The server keeps nothing of its readers. Only the checkpoint's store shows whether the pipeline runs.
-pub(crate) async fn find_objects_to_remove(
-    config: &MongodbSourceConfig,
-    evidence: OwnershipEvidence<'_>,
-) -> Result<DatabaseLeftovers, SourceError> {
-    let mut is_running = false;
-    if let Some(saved) = evidence.saved {
-        let server = MongodbServer::connect(&config.dsn).await?;
-        reject_foreign_checkpoint(
-            &server,
-            config,
-            evidence.identity,
-            RecoveryOverride::Nothing,
-            saved.clone(),
-        )
-        .await?;
-        if let Some(lock) = evidence.identity.pipeline().and_then(request_checkpoint_lock) {
-            is_running = lock.is_held_by_other().await.map_err(MongodbError::Lock)?;
-        }
-    }
-    Ok(DatabaseLeftovers {
-        found: Vec::new(),
-        reader: is_running.then(|| "an instance holds its lock".to_owned()),
-        may_hold_events: true,
-        risk: evidence.describe_deselected_patterns(),
-        unchecked: Vec::from_iter(
-            evidence
-                .saved
-                .map(|_| "whether open transactions have written events".to_owned()),
-        ),
-    })
 }

@@ -1,26 +1,18 @@
-//! Decides where a connection begins. The server would accept the time of any other server's checkpoint, and would skip
+//! Finds where a connection begins. The server would accept the time of any other server's checkpoint, and would skip
 //! the events before it.
 
 use std::sync::Arc;
 
-use jiff::Timestamp;
 use tailpost_config::{MongodbSourceConfig, MongodbStart};
 use tailpost_core::position::{Checkpoint, ClusterTime, LogPosition, MongodbIdentity, MongodbPosition};
-use tailpost_core::report::{Diagnosis, Failure};
-use tailpost_source::discovery::FirstStart;
-use tailpost_source::ownership::waiting_rows::StartPoint;
-use tailpost_source::ownership::{ApprovedStart, EarlierRun, START_OF_OTHER_SERVER, judge_earlier_runs};
-use tailpost_source::{
-    PipelineIdentity, PositionOrTraces, RecoveryOverride, SourceError, checkpoint_to_source_position,
-};
+use tailpost_source::SourceError;
+use tailpost_source::start::{WantedPosition, WantedStart};
 
 use super::MongodbError;
-use super::change_stream::{LandmarkSearch, WHOLE_OPLOG};
+use super::change_stream::LandmarkSearch;
 use super::collections::Collection;
 use super::server::{MongodbServer, Topology};
 
-/// The checkpoint records the version of the rules for keys and ids. Without it, 0.4.0 warns of changed keys after a rollback.
-const VALUE_RULES: u8 = 1;
 /// A checkpoint must stay small.
 const MAX_UUIDS: usize = 8;
 
@@ -28,55 +20,6 @@ const MAX_UUIDS: usize = 8;
 pub(crate) struct ServerFacts {
     pub(crate) topology: Topology,
     pub(crate) collections: Vec<Collection>,
-}
-
-pub(crate) struct StartPlan {
-    pub(crate) position: MongodbPosition,
-    pub(crate) approved: ApprovedStart,
-    /// The gap that the operator's flag or a refill passes.
-    pub(crate) gap: Option<Diagnosis>,
-    pub(crate) is_first: bool,
-    /// The position of an earlier run that stands in for a lost checkpoint, and the place that had it.
-    pub(crate) continued: Option<(Checkpoint, String)>,
-}
-
-impl StartPlan {
-    /// `None` unless this is a first start without a stated position.
-    pub(crate) fn start_point(&self, start: MongodbStart, facts: &ServerFacts) -> Option<StartPoint> {
-        let end = FirstStart::AtClusterTime(facts.topology.end);
-        let oldest = Some(self.position.time).filter(|time| *time > WHOLE_OPLOG);
-        match start {
-            _ if !self.is_first || self.gap.is_some() => None,
-            MongodbStart::At(_) => None,
-            MongodbStart::Latest => Some(StartPoint::LogEnd(end)),
-            MongodbStart::Earliest => Some(StartPoint::OldestLog {
-                begins: oldest.and_then(|time| Timestamp::from_microsecond(time.epoch_micros()).ok()),
-                end,
-            }),
-        }
-    }
-
-    /// The oplog keeps no trace of its readers, so only the operator can know whether the pipeline has run before.
-    pub(crate) fn describe_missing_checkpoint(&self, start: MongodbStart) -> Option<String> {
-        if let Some((_, place)) = &self.continued {
-            return Some(format!(
-                "the pipeline has no checkpoint, but has run before: it continues from its last one in {place}, so \
-                 events can be redelivered"
-            ));
-        }
-        let since = match Timestamp::from_microsecond(self.position.time.epoch_micros()) {
-            Ok(time) if self.position.time > WHOLE_OPLOG => format!("from {time} on"),
-            _ => "since the replica set was made".to_owned(),
-        };
-        let advice = match start {
-            MongodbStart::At(_) => format!(". If {START_OF_OTHER_SERVER}"),
-            MongodbStart::Earliest | MongodbStart::Latest => String::new(),
-        };
-        (self.is_first && self.gap.is_none()).then(|| format!(
-            "this is a first start, because no checkpoint and no trace of an earlier run was found: the pipeline sends the \
-             oplog's events {since}. If it has run before, give it its earlier --state-dir and checkpoint{advice}"
-        ))
-    }
 }
 
 impl ServerFacts {
@@ -97,7 +40,6 @@ impl ServerFacts {
         Arc::new(MongodbIdentity {
             members: self.topology.members.clone(),
             collections: self.uuids().take(MAX_UUIDS).cloned().collect(),
-            value_rules: VALUE_RULES,
         })
     }
 
@@ -148,76 +90,30 @@ pub(crate) struct OplogStart<'a> {
 }
 
 impl OplogStart<'_> {
-    /// `tailpost check` calls this too, so it changes nothing.
-    pub(crate) async fn plan(
+    /// See [`LogServer::inspect`](tailpost_source::start::LogServer::inspect).
+    pub(crate) async fn find_position(
         self,
-        identity: &PipelineIdentity,
-        beginning: &PositionOrTraces,
-        recovery: RecoveryOverride,
-    ) -> Result<StartPlan, SourceError> {
-        let mut runs = identity.classify_earlier_runs(beginning.traces.found.clone(), None);
-        for traces in [&mut runs.own, &mut runs.alike] {
-            traces.retain(|trace| {
-                identity.is_trace_in_own_state_folder(trace)
-                    || trace.position().is_none_or(|saved| self.may_be_of_this_server(saved))
-            });
-        }
-        let approved = identity.check_pipeline_may_start(None, beginning.from.as_ref(), &runs, recovery)?;
-        let recovery = approved.recovery;
-        let (from, mut gap, continued) = match judge_earlier_runs(identity, &runs, recovery)? {
-            EarlierRun::None => (beginning.from.clone(), None, None),
-            EarlierRun::Skipped { gap } => (None, Some(gap), None),
-            EarlierRun::Continued { position, place } => (Some(position.clone()), None, Some((position, place))),
-        };
-        let saved: Option<MongodbPosition> = checkpoint_to_source_position(from.as_ref(), recovery)?;
-        let is_first = saved.is_none();
-        let mut position = match saved {
-            saved if recovery.is_refill() => {
-                gap = Some("the refill replaces a part of the oplog".into());
-                self.find_refill_start(recovery, saved).await?
-            }
-            Some(saved) if recovery != RecoveryOverride::FromSlot => match self.resume(&saved).await {
-                Err(error) if error.is_gap() && recovery.passes_gap() => {
-                    gap = Some(error.diagnosis().cause().into());
-                    self.pass_gap(saved, &error).await?
+        wanted: &WantedStart,
+        gaps: &mut Vec<SourceError>,
+    ) -> Result<MongodbPosition, MongodbError> {
+        let mut position = match (wanted.position, wanted.saved_position()) {
+            (WantedPosition::LogEnd, _) => MongodbPosition::before(self.facts.topology.end),
+            (WantedPosition::RestOfLog, None) => self.resolve_start(MongodbStart::Earliest).await?,
+            (_, None) => self.resolve_start(self.config.start).await?,
+            (_, Some(saved)) => match self.resume(&saved).await {
+                Err(gap) if gap.is_gap() => {
+                    let behind_gap = self.find_position_behind_gap(saved, &gap).await;
+                    gaps.push(gap.into());
+                    behind_gap?
                 }
                 resumed => resumed?,
             },
-            saved => {
-                gap = gap.or(saved.map(|_| "the checkpoint is set aside because of --from-slot".into()));
-                self.resolve_start(self.config.start).await?
-            }
         };
         position.server = self.facts.identity();
-        Ok(StartPlan {
-            position,
-            approved,
-            gap,
-            is_first,
-            continued,
-        })
+        Ok(position)
     }
 
-    /// The rest of the oplog may have events whose documents are gone. But a busy server can drop its oldest entries during
-    /// each refill. So an operator's second try does without them, as does a refill whose key promises that none is deleted.
-    async fn find_refill_start(
-        self,
-        recovery: RecoveryOverride,
-        saved: Option<MongodbPosition>,
-    ) -> Result<MongodbPosition, MongodbError> {
-        if recovery.refills_up_to_end_of_log() {
-            return Ok(MongodbPosition::before(self.facts.topology.end));
-        }
-        let Some(saved) = saved else {
-            return self.resolve_start(MongodbStart::Earliest).await;
-        };
-        match self.resume(&saved).await {
-            Err(error) if error.is_gap() => self.pass_gap(saved, &error).await,
-            resumed => resumed,
-        }
-    }
-
-    fn may_be_of_this_server(self, saved: &Checkpoint) -> bool {
+    pub(crate) fn may_be_of_this_server(self, saved: &Checkpoint) -> bool {
         matches!(saved.log_position(), LogPosition::Mongodb(saved)
             if self.facts.has_collection_of(&saved.server) || !self.facts.has_moved_from(&saved.server))
     }
@@ -270,7 +166,11 @@ impl OplogStart<'_> {
             .await
     }
 
-    async fn pass_gap(self, saved: MongodbPosition, gap: &MongodbError) -> Result<MongodbPosition, MongodbError> {
+    async fn find_position_behind_gap(
+        self,
+        saved: MongodbPosition,
+        gap: &MongodbError,
+    ) -> Result<MongodbPosition, MongodbError> {
         if let MongodbError::Replaced(_) = gap {
             return Ok(MongodbPosition {
                 replaced_outbox: None,
@@ -286,7 +186,7 @@ impl OplogStart<'_> {
         }))
     }
 
-    pub(crate) async fn resolve_start(self, start: MongodbStart) -> Result<MongodbPosition, MongodbError> {
+    async fn resolve_start(self, start: MongodbStart) -> Result<MongodbPosition, MongodbError> {
         let end = self.facts.topology.end;
         let outside = |time, place, remedy| Err(MongodbError::OutsideOplog { time, place, remedy });
         let time = match start {
@@ -364,7 +264,6 @@ mod tests {
             server: Arc::new(MongodbIdentity {
                 members: vec!["a".to_owned(), "b".to_owned()],
                 collections: vec!["old".to_owned()],
-                value_rules: VALUE_RULES,
             }),
             ..MongodbPosition::before(ClusterTime::new(9, 1))
         };

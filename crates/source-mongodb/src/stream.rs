@@ -9,9 +9,10 @@ use tailpost_core::batch::LogBatch;
 use tailpost_core::position::{Checkpoint, ClusterTime, LogPosition, MongodbIdentity, Position};
 use tailpost_core::report::{Failure, diagnosis, log_failure};
 use tailpost_core::scope::Scope;
-use tailpost_facts::{RetainedLog, SourceHandle};
+use tailpost_facts::RetainedLog;
+use tailpost_source::BatchSender;
+use tailpost_source::contract::StreamRequest;
 use tailpost_source::table_coverage::renamed_outboxes::RenamedOutboxes;
-use tailpost_source::{BatchSender, SourceOptions, TableCoverageReport};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;
@@ -37,8 +38,7 @@ pub(crate) struct OplogConnection<'a> {
     /// The earlier patterns that the pipeline file lacks.
     pub(crate) left_out: &'a Scope,
     pub(crate) topology: &'a Topology,
-    pub(crate) options: SourceOptions,
-    pub(crate) source_handle: SourceHandle,
+    pub(crate) request: &'a StreamRequest,
     pub(crate) identity: watch::Sender<Arc<MongodbIdentity>>,
 }
 
@@ -78,9 +78,13 @@ impl OplogConnection<'_> {
         mut assembler: StreamAssembler,
         batches: &mut BatchSender,
         until: Option<ClusterTime>,
+        room_timeout: Duration,
     ) -> Result<(), MongodbError> {
         loop {
-            match self.read_one_stream(stream, &mut assembler, batches, until).await? {
+            match self
+                .read_one_stream(stream, &mut assembler, batches, until, room_timeout)
+                .await?
+            {
                 None => return Ok(()),
                 Some(StreamEnd::Failed(error)) => return Err(error),
                 Some(StreamEnd::OutboxReplaced(outbox, _)) if assembler.position.replaced_outbox.is_some() => {
@@ -104,8 +108,9 @@ impl OplogConnection<'_> {
         assembler: &mut StreamAssembler,
         batches: &mut BatchSender,
         until: Option<ClusterTime>,
+        room_timeout: Duration,
     ) -> Result<Option<StreamEnd>, MongodbError> {
-        let silence = self.options.progress_timeout.max(MIN_SILENCE);
+        let silence = self.request.progress_timeout.max(MIN_SILENCE);
         stream.0.set_transfer_time_limit(silence);
         let (mut replies, reading) = read_ahead(stream);
         let mut unproven_start = assembler.unreached_start;
@@ -146,26 +151,20 @@ impl OplogConnection<'_> {
             if last.as_ref() != Some(&assembler.position) {
                 for batch in assembled.batches {
                     let unsent = &mut Some(batch);
-                    if timeout(
-                        batches.room_timeout(self.options.stall_timeout),
-                        batches.send_batch(unsent),
-                    )
-                    .await
-                    .is_err()
-                    {
+                    if timeout(room_timeout, batches.send_batch(unsent)).await.is_err() {
                         drop((replies, reading));
                         return Err(self.wait_for_room(unsent, batches).await);
                     }
                 }
                 if last.replace(assembler.position.clone()).is_some() {
-                    self.source_handle.set_stall_reason(None);
+                    self.request.source_handle.set_stall_reason(None);
                 }
                 moved = Instant::now();
             }
             for renamed in assembler.renamed_outboxes.take_unreported() {
                 assembler
                     .report
-                    .report_insert_into_renamed_outbox(&self.source_handle, renamed);
+                    .report_insert_into_renamed_outbox(&self.request.source_handle, renamed);
             }
             if assembled.end.is_some() || until.is_some_and(|until| assembler.position.time >= until) {
                 return Ok(assembled.end);
@@ -175,13 +174,13 @@ impl OplogConnection<'_> {
 
     /// Returns the error with which the stream is opened again. Meanwhile the monitor still watches the oplog.
     async fn wait_for_room(&self, unsent: &mut Option<LogBatch>, batches: &mut BatchSender) -> MongodbError {
-        let error = MongodbError::Stalled(self.options.stall_timeout.as_secs());
+        let error = MongodbError::Stalled(self.request.stall_timeout.as_secs());
         log_failure!(
             warn,
             error = error,
             "database connection closed until there is room in the in-flight window"
         );
-        self.source_handle.set_waiting(error.diagnosis());
+        self.request.source_handle.set_waiting(error.diagnosis());
         batches.send_batch(unsent).await;
         error
     }
@@ -193,7 +192,7 @@ impl OplogConnection<'_> {
             silence.as_secs()
         )
         .with_remedy("look for members that are down or behind, with rs.status()");
-        if self.source_handle.set_stall_reason(Some(reason.clone())) {
+        if self.request.source_handle.set_stall_reason(Some(reason.clone())) {
             log_failure!(warn, reason);
         }
     }
@@ -202,7 +201,6 @@ impl OplogConnection<'_> {
     /// the stream has no time limit.
     pub(crate) async fn monitor(
         &self,
-        report: &TableCoverageReport,
         saved: watch::Receiver<Option<Checkpoint>>,
         start: ClusterTime,
     ) -> Result<Infallible, MongodbError> {
@@ -224,20 +222,22 @@ impl OplogConnection<'_> {
                     Some(LogPosition::Mongodb(saved)) => saved.resume_time(),
                     _ => start,
                 };
-                self.source_handle.set_retained_log(used.describe(&oplog, needed));
+                self.request
+                    .source_handle
+                    .set_retained_log(used.describe(&oplog, needed));
             }
             sleep(REPLY_POLL_TIMEOUT).await;
             looks += 1;
             if looks.is_multiple_of(looks_per_listing) {
                 let facts = timeout(
-                    self.options.progress_timeout,
+                    self.request.progress_timeout,
                     ServerFacts::query(self.server, self.config),
                 )
                 .await;
                 if let Ok(facts) = facts {
                     let facts = facts?;
-                    report.report_coverage_changes(
-                        &self.source_handle,
+                    self.request.report.report_coverage_changes(
+                        &self.request.source_handle,
                         compare_with_selection(&self.config.outbox, &facts.collections),
                     );
                     self.identity.send_replace(facts.identity());

@@ -11,17 +11,19 @@ use tailpost_core::position::{BinlogCoordinates, Checkpoint, DatabaseKind, First
 use tailpost_core::report::finding::Finding;
 use tailpost_facts::{OutboxSize, RetainedLog};
 use tailpost_source::contract::{
-    DatabaseLeftovers, FirstStart, GivenPosition, GivenPositionError, LogPositions, OwnershipEvidence, Removal,
-    ReplayableLog, SetupCheck, Source, StorageSizes, StreamRequest, TemporaryReaderStart, TemporaryReaders, TestEvents,
+    DatabaseLeftovers, GivenPosition, GivenPositionError, LogPositions, OwnershipEvidence, Removal, ReplayableLog,
+    SetupCheck, SetupRequest, Source, StorageSizes, TemporaryReaderStart, TemporaryReaders, TestEvents,
 };
 use tailpost_source::select::ChangeSelector;
-use tailpost_source::{LogChannel, LogEnd, PipelineIdentity, PositionOrTraces, SourceError};
+use tailpost_source::start::ReaderProfile;
+use tailpost_source::{LogEnd, SourceError};
 use tailpost_table_access::{SqlDatabase, SqlRows, TableConnection, connect_and_query_log_end};
 
 use super::monitor::{outbox_size, retention};
 use super::start::given_position::{find_binlog_file_at_time, resolve_start_position};
+use super::start::session::BinlogServer;
 use super::table_access::MysqlTableConnection;
-use super::{BinlogReader, leftovers, preflight};
+use super::{leftovers, preflight};
 
 /// The adapter for MySQL and MariaDB.
 #[derive(Debug)]
@@ -42,22 +44,10 @@ impl MysqlSource {
 }
 
 impl Source for MysqlSource {
-    fn stream<'a>(
-        &'a self,
-        request: StreamRequest<'a>,
-        log: &'a mut LogChannel,
-    ) -> BoxFuture<'a, Result<(), SourceError>> {
-        Box::pin(async move {
-            let reader = BinlogReader {
-                config: Arc::clone(&self.config),
-                identity: Arc::clone(request.identity),
-                options: request.options,
-                accepted: request.accepted.clone(),
-                looked_ahead: request.looked_ahead.clone(),
-                report: request.report.clone(),
-            };
-            reader.run(log).await
-        })
+    type Server = BinlogServer;
+
+    fn connect<'a>(&'a self, reader: &'a Arc<ReaderProfile>) -> BoxFuture<'a, Result<BinlogServer, SourceError>> {
+        Box::pin(async move { Ok(BinlogServer::connect(&self.config, reader).await?) })
     }
 }
 
@@ -69,18 +59,10 @@ impl SqlDatabase for MysqlSource {
 }
 
 impl SetupCheck for MysqlSource {
-    fn check_setup<'a>(
-        &'a self,
-        identity: &'a PipelineIdentity,
-        first_start: Option<FirstStart<'a>>,
-        beginning: Option<&'a PositionOrTraces>,
-    ) -> BoxFuture<'a, Vec<Finding>> {
-        Box::pin(preflight::check_mysql_setup(
-            &self.config,
-            identity,
-            first_start,
-            beginning,
-        ))
+    const LOG_SUBJECT: &'static str = "binlog";
+
+    fn check_setup<'a>(&'a self, request: SetupRequest<'a, BinlogServer>) -> BoxFuture<'a, Vec<Finding>> {
+        Box::pin(preflight::check_mysql_setup(&self.config, request))
     }
 
     fn query_account(&self) -> BoxFuture<'_, Option<String>> {

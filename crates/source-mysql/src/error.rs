@@ -375,10 +375,9 @@ impl DatabaseError for MysqlError {
             Self::LockLost { .. } => Fault::RETRY.maybe_overtaken(),
             Self::InUse { .. } => Fault::new(RecoveryAction::StandBy).maybe_overtaken(),
             Self::LockBusy { .. } => Fault::new(RecoveryAction::WaitForReader).maybe_overtaken(),
-            Self::Purged { .. } => Fault::gap(GapKind::LostLog),
-            Self::Ahead { .. } | Self::OtherServer { .. } | Self::OtherKind { .. } | Self::OtherLog { .. } => {
-                Fault::gap(GapKind::OtherLog)
-            }
+            Self::Purged { .. } => Fault::gap(GapKind::LostLog).maybe_only_in_stream(),
+            Self::Ahead { .. } => Fault::gap(GapKind::OtherLog).maybe_only_in_stream(),
+            Self::OtherServer { .. } | Self::OtherKind { .. } | Self::OtherLog { .. } => Fault::gap(GapKind::OtherLog),
             Self::RenamedOutbox(_) => RowInRenamedOutbox::FAULT,
             Self::ReadAgain { .. } => Fault::new(RecoveryAction::RetryWhenThereIsRoom),
             Self::StatementForm { .. }

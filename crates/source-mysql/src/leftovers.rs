@@ -1,14 +1,12 @@
-//! A binlog keeps nothing of its readers. The server shows only whether the pipeline runs, and whose the checkpoint is.
+//! A binlog keeps nothing of its readers. The server shows only whether the pipeline runs.
 
 use tailpost_clients::mysql::MysqlClientError;
 use tailpost_config::MysqlSourceConfig;
-use tailpost_source::RecoveryOverride;
 use tailpost_source::contract::{DatabaseLeftovers, OwnershipEvidence};
 
 use super::MysqlError;
 use super::connection::endpoint::MysqlEndpoint;
 use super::monitor::lock::PipelineLock;
-use super::start::ownership::BinlogOwnershipCheck;
 
 pub(crate) async fn is_database_dropped(config: &MysqlSourceConfig) -> bool {
     const UNKNOWN_DATABASE: u16 = 1049;
@@ -23,19 +21,9 @@ pub(crate) async fn find_objects_to_remove(
     config: &MysqlSourceConfig,
     evidence: OwnershipEvidence<'_>,
 ) -> Result<DatabaseLeftovers, MysqlError> {
-    let OwnershipEvidence { identity, saved, .. } = evidence;
-    let (endpoint, mut client) =
-        MysqlEndpoint::connect_to_first_usable(&config.dsn, config.galera_node.as_deref()).await?;
-    if let Some(saved) = saved {
-        let ownership = BinlogOwnershipCheck {
-            identity,
-            endpoint: &endpoint,
-        };
-        ownership
-            .reject_other_pipelines_checkpoint(&mut client, saved.clone(), RecoveryOverride::Nothing)
-            .await?;
-    }
-    let holder = PipelineLock::for_pipeline(identity).query_holder(&mut client).await?;
+    let OwnershipEvidence { reader, saved, .. } = evidence;
+    let (_, mut client) = MysqlEndpoint::connect_to_first_usable(&config.dsn, config.galera_node.as_deref()).await?;
+    let holder = PipelineLock::for_pipeline(reader).query_holder(&mut client).await?;
     client.close().await;
     let successor = find_new_name_of_renamed_pipeline(evidence);
     let unchecked = match successor {
@@ -64,7 +52,7 @@ fn find_new_name_of_renamed_pipeline(evidence: OwnershipEvidence<'_>) -> Option<
         .map(|run| run.started_us)
         .filter(|time| *time > 0)?;
     let successor = evidence.traces.iter().find(|trace| {
-        trace.pipeline != evidence.identity.name()
+        trace.pipeline != evidence.reader.name
             && trace
                 .position()
                 .is_some_and(|position| position.log_coordinates() > saved.log_coordinates())

@@ -12,20 +12,23 @@ use tailpost_core::position::{
     Checkpoint, DatabaseKind, FirstRun, LogPosition, Position, PostgresPosition, RetentionWindow,
 };
 use tailpost_core::report::finding::Finding;
-use tailpost_facts::{OutboxSize, RetainedLog};
+use tailpost_facts::{OutboxSize, RetainedLog, SourceHandle};
 use tailpost_source::contract::{
-    DatabaseLeftovers, FirstStart, GivenPosition, GivenPositionError, LogPositions, OwnershipEvidence, Removal,
-    ReplayableLog, SetupCheck, Source, StorageSizes, StreamRequest, TemporaryReaderStart, TemporaryReaders, TestEvents,
+    DatabaseLeftovers, GivenPosition, GivenPositionError, LogPositions, OwnershipEvidence, Removal, ReplayableLog,
+    SetupCheck, SetupRequest, Source, StorageSizes, TemporaryReaderStart, TemporaryReaders, TestEvents,
 };
 use tailpost_source::select::ChangeSelector;
-use tailpost_source::{LogChannel, LogEnd, PipelineIdentity, PositionOrTraces, SourceError};
+use tailpost_source::start::ReaderProfile;
+use tailpost_source::{LogEnd, SourceError};
 use tailpost_table_access::{SqlDatabase, SqlRows, TableConnection, connect_and_query_log_end};
 
 use super::connection::control::quote_identifier;
 use super::monitor::outbox_size;
+use super::start::first_start::alert_while_slot_is_missing;
 use super::start::log_end::{ReadableLog, query_readable_lsn_range};
+use super::start::session::WalServer;
 use super::table_access::PostgresTableConnection;
-use super::{SlotReader, leftovers, monitor, preflight};
+use super::{leftovers, monitor, preflight};
 
 /// The adapter for PostgreSQL.
 #[derive(Debug)]
@@ -46,21 +49,18 @@ impl PostgresSource {
 }
 
 impl Source for PostgresSource {
-    fn stream<'a>(
+    type Server = WalServer;
+
+    fn connect<'a>(&'a self, reader: &'a Arc<ReaderProfile>) -> BoxFuture<'a, Result<WalServer, SourceError>> {
+        Box::pin(async move { Ok(WalServer::connect(&self.config, reader).await?) })
+    }
+
+    fn watch_first_start<'a, T: Send + 'a>(
         &'a self,
-        request: StreamRequest<'a>,
-        log: &'a mut LogChannel,
-    ) -> BoxFuture<'a, Result<(), SourceError>> {
-        Box::pin(async move {
-            let reader = SlotReader {
-                config: Arc::clone(&self.config),
-                identity: Arc::clone(request.identity),
-                options: request.options,
-                report: request.report.clone(),
-                refused: request.refused.map(str::to_owned),
-            };
-            Box::pin(reader.run(log)).await
-        })
+        starting: BoxFuture<'a, Result<T, SourceError>>,
+        source_handle: &'a SourceHandle,
+    ) -> BoxFuture<'a, Result<T, SourceError>> {
+        Box::pin(alert_while_slot_is_missing(&self.config, source_handle, starting))
     }
 }
 
@@ -72,13 +72,10 @@ impl SqlDatabase for PostgresSource {
 }
 
 impl SetupCheck for PostgresSource {
-    fn check_setup<'a>(
-        &'a self,
-        identity: &'a PipelineIdentity,
-        _first_start: Option<FirstStart<'a>>,
-        beginning: Option<&'a PositionOrTraces>,
-    ) -> BoxFuture<'a, Vec<Finding>> {
-        Box::pin(preflight::check_postgres_setup(&self.config, identity, beginning))
+    const LOG_SUBJECT: &'static str = "slot";
+
+    fn check_setup<'a>(&'a self, request: SetupRequest<'a, WalServer>) -> BoxFuture<'a, Vec<Finding>> {
+        Box::pin(preflight::check_postgres_setup(&self.config, request))
     }
 
     fn query_account(&self) -> BoxFuture<'_, Option<String>> {

@@ -444,10 +444,7 @@ impl DatabaseError for PostgresError {
             | Self::PastSwitchPoint { .. }
             | Self::BeyondLog { .. }
             | Self::SlotAndCheckpointLost { .. } => Fault::gap(GapKind::OtherLog),
-            Self::OtherLog { .. } => Fault {
-                shows_only_in_stream: true,
-                ..Fault::gap(GapKind::OtherLog)
-            },
+            Self::OtherLog { .. } => Fault::gap(GapKind::OtherLog).maybe_only_in_stream(),
             Self::RenamedOutbox(_) => RowInRenamedOutbox::FAULT,
             Self::PrefixCase { .. } => Fault {
                 has_whole_remedy: true,

@@ -9,9 +9,10 @@ use async_trait::async_trait;
 use tailpost_config::{PostgresSourceConfig, SourceConfig};
 use tailpost_core::position::{Checkpoint, LogPosition, Lsn, Position, ReaderIdentity};
 use tailpost_core::report::leftover::{Leftover, LeftoverKind, ReasonToKeep};
+use tailpost_source::SourceError;
 use tailpost_source::contract::{DatabaseLeftovers, DatabaseRemovalStep, OwnershipEvidence};
 use tailpost_source::select::ChangeSelector;
-use tailpost_source::{RecoveryOverride, SourceError};
+use tailpost_source::start::ReaderPast;
 use tokio_postgres::error::SqlState;
 
 use super::PostgresError;
@@ -118,16 +119,10 @@ pub(crate) async fn find_objects_to_remove(
 ) -> Result<DatabaseLeftovers, PostgresError> {
     let server = Arc::new(connect(config).await?);
     let ownership = SlotOwnershipCheck {
-        identity: evidence.identity,
+        reader: evidence.reader,
         config,
         control: &server.control,
-        server: &server.starter.server,
     };
-    if evidence.saved.is_some() {
-        ownership
-            .check_ownership(evidence.saved, Vec::new(), RecoveryOverride::Nothing)
-            .await?;
-    }
     let mut readers = query_slot_readers(&server.control).await?;
     readers.retain(|reader| reader.system_identifier == server.starter.server.system_identifier);
     let planner = LeftoverRemovalPlanner {
@@ -147,7 +142,10 @@ pub(crate) async fn find_objects_to_remove(
                 config.slot
             ));
         } else if let Some(pid) = slot.active_pid {
-            match ownership.diagnose_busy_slot(pid, evidence.saved.is_some()).await {
+            match ownership
+                .diagnose_busy_slot(pid, ReaderPast::of_command(evidence.saved.is_some()))
+                .await
+            {
                 PostgresError::Ownership(_) => other_user = Some(format!("another pipeline reads it, as pid {pid}")),
                 PostgresError::SlotBusy { application, .. } if evidence.saved.is_none() => {
                     other_user = Some(format!("`{application}` reads it, as pid {pid}"));
@@ -216,14 +214,14 @@ impl LeftoverRemovalPlanner<'_> {
     }
 
     fn is_this_pipeline(&self, reader: &SlotReader) -> bool {
-        let identity = self.evidence.identity;
+        let own = self.evidence.reader;
         // After `position set --selection`, the server has the earlier patterns until the next run.
         let saved = self.evidence.saved.and_then(Checkpoint::reader_identity);
         let mut own_patterns = saved
             .iter()
             .flat_map(|saved| &saved.selection.replaced)
-            .chain([identity.selected_patterns()]);
-        reader.pipeline == identity.name()
+            .chain([&own.patterns]);
+        reader.pipeline == own.name
             && reader.slot() == self.config.slot
             && own_patterns.any(|own| reader.read_by.file.selected.overlaps(own))
     }
@@ -287,7 +285,7 @@ impl LeftoverRemovalPlanner<'_> {
             let reached = trace
                 .position()
                 .and_then(|position| lsn_if_same_server(position, self.server));
-            trace.pipeline != self.evidence.identity.name()
+            trace.pipeline != self.evidence.reader.name
                 && marked_slot.is_some_and(|slot| slot.name == name)
                 && reached.is_some()
                 && reached >= self.saved_lsn()

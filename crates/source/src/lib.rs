@@ -3,7 +3,8 @@
 //! Begin with [`contract::Source`]. A source sends batches of events into a [`LogChannel`], in log order. It gets back only the
 //! saved position, which it may then confirm to the server. It keeps answering the server even while the relay is blocked.
 //!
-//! [`PipelineIdentity`] decides whether a position is this pipeline's, and [`SourceError`] says what follows a failure.
+//! [`start`] decides where a connection begins, [`PipelineIdentity`] whether a position is this pipeline's, and
+//! [`SourceError`] says what follows a failure.
 
 pub mod backfill_plan;
 pub mod channel;
@@ -17,6 +18,7 @@ pub mod progress;
 pub mod replay;
 pub mod select;
 mod sql_dialect;
+pub mod start;
 pub mod table_coverage;
 
 pub use channel::batches::BatchSender;
@@ -24,7 +26,7 @@ pub use channel::read_ahead::ReadAhead;
 pub use channel::{CheckpointRequest, CheckpointResponder, LogChannel, StartPositionSource};
 pub use contract::LogEnd;
 pub use error::{DatabaseError, Fault, OwnershipError, SourceError, TableError};
-pub use options::{RecoveryOverride, SourceOptions, checkpoint_to_source_position};
+pub use options::{RecoveryOverride, SourceOptions};
 pub use ownership::{GivenFlag, PipelineIdentity, PositionOrTraces};
 pub use replay::time_range::TimeRange;
 pub use sql_dialect::SqlDialect;

@@ -2,10 +2,6 @@
 
 use std::time::Duration;
 
-use tailpost_core::position::{Checkpoint, Position};
-
-use crate::{OwnershipError, SourceError};
-
 /// Options for one connection of a source.
 #[derive(Debug, Clone, Copy)]
 pub struct SourceOptions {
@@ -42,32 +38,16 @@ pub enum RecoveryOverride {
 
 impl RecoveryOverride {
     /// Whether the start goes on with the log that the server has, although a part may be missing.
-    pub fn passes_gap(self) -> bool {
+    pub(crate) fn passes_gap(self) -> bool {
         self == Self::AcceptGap || self.is_refill()
     }
 
-    pub fn refills_up_to_end_of_log(self) -> bool {
-        matches!(self, Self::Refill { reads_rest_of_log } if !reads_rest_of_log)
+    /// Whether the operator gives up the events before the start.
+    pub(crate) fn gives_up_events(self) -> bool {
+        matches!(self, Self::AcceptGap | Self::FromSlot)
     }
 
     pub fn is_refill(self) -> bool {
         matches!(self, Self::Refill { .. })
-    }
-}
-
-/// Converts the checkpoint to this source's position type. A checkpoint from another kind of database is an error,
-/// unless `--from-slot` was given.
-pub fn checkpoint_to_source_position<P: TryFrom<Position, Error = Position>>(
-    from: Option<&Checkpoint>,
-    recovery: RecoveryOverride,
-) -> Result<Option<P>, SourceError> {
-    match from.map(|from| P::try_from(Position::from(from.log_position()))) {
-        None => Ok(None),
-        Some(Ok(position)) => Ok(Some(position)),
-        Some(Err(_)) if recovery == RecoveryOverride::FromSlot => Ok(None),
-        Some(Err(other)) => {
-            let place = format!("the checkpoint ({other})");
-            Err(Box::new(OwnershipError::OtherKind { place }).into())
-        }
     }
 }

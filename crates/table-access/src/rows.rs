@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 use jiff::Timestamp;
-use tailpost_backfill::log_redirect::BackfillChannels;
+use tailpost_backfill::Backfill;
 use tailpost_backfill::preflight::ExistingRowsCheck;
 use tailpost_backfill::refill::survey::{PipelinePast, RefillOutlook, RefillSurvey};
 use tailpost_backfill::{RowSampler, Rows, Snapshot};
@@ -25,7 +25,7 @@ impl Rows for SqlRows {
     fn take_snapshot<'a: 'b, 'b>(
         &'a self,
         plan: &'a BackfillPlan,
-        start: &'b BackfillChannels,
+        start: &'b Backfill<'_>,
     ) -> BoxFuture<'b, Result<Box<dyn Snapshot + 'a>, SourceError>> {
         Box::pin(async move {
             let connection = self.0.connect_and_wait_for_locks().await?;

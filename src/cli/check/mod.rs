@@ -224,7 +224,7 @@ async fn check_log(
     let first_start = (is_first_start != Some(false)).then_some(FirstStart { judge: &judge });
     let _turn = turns.log.acquire().await;
     sources::of(&pipeline.source)
-        .check_setup(identity, first_start, beginning)
+        .check_log(identity, first_start, beginning)
         .await
 }
 

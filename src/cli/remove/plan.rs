@@ -208,13 +208,16 @@ impl<'a> RemovalPlan<'a> {
             reader: &StoredTraces,
         };
         let traces = Box::pin(search.find_earlier_runs()).await;
+        let identity = PipelineIdentity::for_check(search, self.file.path.clone());
         let evidence = OwnershipEvidence {
-            identity: &PipelineIdentity::for_check(search, self.file.path.clone()),
+            reader: identity.profile(),
             saved,
             traces: &traces.found,
             neighbours: &load_pipelines_in_same_folder(self.file),
         };
-        let mut database = sources::of(&pipeline.source).find_objects_to_remove(evidence).await?;
+        let mut database = sources::of(&pipeline.source)
+            .find_leftovers(&identity, evidence)
+            .await?;
         if let Some(risk) = database.risk.take() {
             self.obstacles
                 .push(RemovalObstacle::could_not_check("events wait", risk.into()));
@@ -223,7 +226,9 @@ impl<'a> RemovalPlan<'a> {
         {
             let waiting = Box::pin(self.find_undelivered_events(saved)).await;
             // The pipeline may have started while the log was read, or a new table may have appeared.
-            database = sources::of(&pipeline.source).find_objects_to_remove(evidence).await?;
+            database = sources::of(&pipeline.source)
+                .find_leftovers(&identity, evidence)
+                .await?;
             let risk = database
                 .risk
                 .map(|risk| RemovalObstacle::could_not_check("events wait", risk.into()));

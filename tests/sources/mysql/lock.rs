@@ -1,19 +1,18 @@
 //! The lock on MySQL and MariaDB that lets only one instance read. The source takes it first, and hands over no events
 //! without it.
 
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use tailpost_config as config;
 use tailpost_config::ProcessEnvironment;
 use tailpost_core::batch::LogBatch;
+use tailpost_factories::sources::SourceFactory;
 use tailpost_facts::{PipelineHandles, SourceHandle};
-use tailpost_source::contract::{AcceptedGapEnd, LookedAhead, Source, StreamRequest};
+use tailpost_source::backfill_plan::BackfillPurpose;
 use tailpost_source::{
     BatchSender, CheckpointRequest, CheckpointResponder, LogChannel, PipelineIdentity, RecoveryOverride, SourceError,
-    SourceOptions, StartPositionSource, TableCoverageReport,
+    SourceOptions, StartPositionSource,
 };
-use tailpost_source_mysql::MysqlSource;
 use tokio::runtime::Runtime;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
@@ -47,9 +46,6 @@ impl Bench {
         let pipeline = config::load(&second.pipeline_file(), &ProcessEnvironment)
             .expect("a pipeline")
             .pipeline;
-        let config::SourceConfig::Mysql(config) = &pipeline.source else {
-            panic!("of another database")
-        };
         let options = SourceOptions {
             stall_timeout: pipeline.delivery.stall_timeout,
             progress_timeout: pipeline.delivery.progress_timeout,
@@ -57,8 +53,8 @@ impl Bench {
             recovery: RecoveryOverride::Nothing,
             again: false,
         };
-        let source = MysqlSource::new(config);
-        let identity = Arc::new(PipelineIdentity::for_temporary_reader(pipeline.name.clone(), &pipeline));
+        let identity = PipelineIdentity::for_temporary_reader(pipeline.name.clone(), &pipeline);
+        let source = SourceFactory::new(identity, &pipeline.source, BackfillPurpose::None);
         let (question, answer) = CheckpointRequest::new();
         let (sender, batches) = mpsc::channel(1);
         let (confirmed_sender, confirmed) = watch::channel(None);
@@ -68,21 +64,9 @@ impl Bench {
             stop: CancellationToken::new(),
             claim: StartPositionSource::Ask(question),
             source_handle: SourceHandle::new(PipelineHandles::unobserved(&pipeline)),
-            diversion: None,
         };
         let runtime = Runtime::new().expect("a runtime");
-        let source = runtime.spawn(async move {
-            let request = StreamRequest {
-                identity: &identity,
-                options,
-                report: &TableCoverageReport::default(),
-                refused: None,
-                accepted: &AcceptedGapEnd::default(),
-                looked_ahead: &LookedAhead::default(),
-                lock: &mut None,
-            };
-            source.stream(request, &mut log).await
-        });
+        let source = runtime.spawn(async move { source.run_without_recovery(options, &mut log).await });
         let asked = runtime.block_on(async { tokio::time::timeout(DEADLINE, answer.wait_until_asked()).await });
         assert!(asked.expect("a question"), "the source ended before it asked");
         Self {

@@ -1,7 +1,6 @@
 //! With a shared checkpoint, the source holds the slot before it asks where to begin. These tests run the source alone
 //! against a real server, and give the answers themselves.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use tailpost_config as config;
@@ -10,13 +9,13 @@ use tailpost_core::batch::LogBatch;
 use tailpost_core::event::Change;
 use tailpost_core::position::Checkpoint;
 use tailpost_core::report::{Failure, RecoveryAction};
+use tailpost_factories::sources::SourceFactory;
 use tailpost_facts::{PipelineHandles, SourceHandle};
-use tailpost_source::contract::{AcceptedGapEnd, LookedAhead, Source, StreamRequest};
+use tailpost_source::backfill_plan::BackfillPurpose;
 use tailpost_source::{
     BatchSender, CheckpointRequest, CheckpointResponder, LogChannel, PipelineIdentity, RecoveryOverride, SourceError,
-    SourceOptions, StartPositionSource, TableCoverageReport,
+    SourceOptions, StartPositionSource,
 };
-use tailpost_source_postgres::PostgresSource;
 use tokio::runtime::Runtime;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
@@ -52,7 +51,6 @@ fn begin(runtime: &Runtime, pipeline: &Pipeline) -> ProcessRun {
         stop: stop.clone(),
         claim: StartPositionSource::Ask(question),
         source_handle: SourceHandle::new(PipelineHandles::unobserved(pipeline)),
-        diversion: None,
     };
     ProcessRun {
         running: connect(runtime, pipeline, log),
@@ -69,10 +67,6 @@ fn connect(
     pipeline: &Pipeline,
     mut log: LogChannel,
 ) -> JoinHandle<(Result<(), SourceError>, LogChannel)> {
-    let config::SourceConfig::Postgres(config) = &pipeline.source else {
-        panic!("a PostgreSQL pipeline")
-    };
-    let source = PostgresSource::new(config);
     let options = SourceOptions {
         stall_timeout: DEADLINE,
         progress_timeout: DEADLINE,
@@ -80,18 +74,10 @@ fn connect(
         recovery: RecoveryOverride::Nothing,
         again: false,
     };
-    let identity = Arc::new(PipelineIdentity::for_temporary_reader(pipeline.name.clone(), pipeline));
+    let identity = PipelineIdentity::for_temporary_reader(pipeline.name.clone(), pipeline);
+    let source = SourceFactory::new(identity, &pipeline.source, BackfillPurpose::None);
     runtime.spawn(async move {
-        let request = StreamRequest {
-            identity: &identity,
-            options,
-            report: &TableCoverageReport::default(),
-            refused: None,
-            accepted: &AcceptedGapEnd::default(),
-            looked_ahead: &LookedAhead::default(),
-            lock: &mut None,
-        };
-        let result = source.stream(request, &mut log).await;
+        let result = source.run_without_recovery(options, &mut log).await;
         (result, log)
     })
 }

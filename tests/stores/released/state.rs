@@ -62,7 +62,11 @@ impl<'a> Stored<'a> {
     }
 
     fn assert_opens(&self) {
-        let said = json(&self.text("said.json"));
+        let mut said = json(&self.text("said.json"));
+        // Only versions before 0.5.0 read this field, so it is no longer kept.
+        if let Some(Value::Object(server)) = said.pointer_mut("/position/position/mongodb/server") {
+            server.remove("value_rules");
+        }
         let shown = json(&self.relay.command(&["position", "show"], &["--json"]).stdout);
         assert_eq!(shown["position"], said["position"]["position"]);
         let dead_letter = json(&self.relay.command(&["dlq", "export"], &[]).stdout);

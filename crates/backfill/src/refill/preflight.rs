@@ -4,7 +4,7 @@ use tailpost_config::Pipeline;
 use tailpost_core::position::Checkpoint;
 use tailpost_core::report::finding::Finding;
 use tailpost_core::report::{Diagnosis, Failure, RecoveryAction, diagnosis};
-use tailpost_source::{PipelineIdentity, PositionOrTraces, SourceError};
+use tailpost_source::{PipelineIdentity, SourceError};
 
 use super::risks::{RowsToRefill, risks_about_pipeline};
 use super::survey::{PipelinePast, RefillOutlook};
@@ -19,17 +19,16 @@ pub async fn check_halt(
     identity: &PipelineIdentity,
     subject: &'static str,
     error: SourceError,
-    beginning: Option<&PositionOrTraces>,
+    saved: Option<&Checkpoint>,
 ) -> Vec<Finding> {
     let failure = |error: SourceError| Finding::bad(subject, error.diagnosis());
-    let (gap_kind @ Some(_), Some(pipeline), Some(beginning)) = (error.fault().gap, identity.pipeline(), beginning)
-    else {
+    let (gap_kind @ Some(_), Some(pipeline)) = (error.fault().gap, identity.pipeline()) else {
         return vec![failure(error)];
     };
     let past = PipelinePast {
         rows,
         pipeline,
-        saved: beginning.from.as_ref(),
+        saved,
         gap_kind,
     };
     let survey = match past.survey_gap().await {

@@ -9,7 +9,7 @@ use tailpost_core::report::plural::count_of;
 use tailpost_core::row::Table;
 use tailpost_source::backfill_plan::{BackfillPlan, BackfillPurpose};
 use tailpost_source::error::GapKind;
-use tailpost_source::{RecoveryOverride, SourceError, TableError};
+use tailpost_source::{SourceError, TableError};
 
 use super::bounds::OutboxPast;
 use super::risks::{OutboxOutlook, RowsToRefill, risks_about_pipeline};
@@ -97,7 +97,7 @@ impl PipelinePast<'_> {
             source: self.pipeline.source.clone(),
             purpose: BackfillPurpose::Pipeline(Box::new(self.pipeline.clone())),
         });
-        ExistingRowsDecision::new(&plan, self.saved, RecoveryOverride::Nothing, false)
+        ExistingRowsDecision::new(&plan, self.saved, false)
     }
 
     /// Whether a backfill that leaves rows out has begun or is due.

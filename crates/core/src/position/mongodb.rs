@@ -132,13 +132,6 @@ pub struct MongodbIdentity {
     pub members: Vec<String>,
     /// The UUIDs of some outboxes.
     pub collections: Vec<String>,
-    /// The version of the rules by which the reader has made keys and ids from values. The first rules are 0.
-    #[serde(skip_serializing_if = "is_zero")]
-    pub value_rules: u8,
-}
-
-fn is_zero(number: &u8) -> bool {
-    *number == 0
 }
 
 impl MongodbPosition {

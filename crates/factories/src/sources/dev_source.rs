@@ -201,8 +201,9 @@ impl DevSource {
     }
 
     async fn refuse_if_real_pipeline_runs(&self) -> Result<(), SourceError> {
+        let identity = PipelineIdentity::for_temporary_reader(self.pipeline.name.clone(), &self.pipeline);
         let evidence = OwnershipEvidence {
-            identity: &PipelineIdentity::for_temporary_reader(self.pipeline.name.clone(), &self.pipeline),
+            reader: identity.profile(),
             saved: None,
             traces: &[],
             neighbours: &[],

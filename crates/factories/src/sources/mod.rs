@@ -1,19 +1,25 @@
 //! Chooses a pipeline's source. Only this file matches on the kind of database, and only it names the sources' modules.
 
+mod connections;
 mod dev_source;
 mod grantee;
 mod shown_position;
 mod source_factory;
+mod start;
+mod store_lock;
 
 use std::path::Path;
 use std::sync::Arc;
 
+pub use connections::Connections;
 pub use dev_source::DevSource;
 use futures_util::future::BoxFuture;
 pub use grantee::insert_db_user_into_advice;
 use jiff::Timestamp;
 pub use shown_position::position_display_fields;
 pub use source_factory::SourceFactory;
+pub use start::{ConnectionEnd, SourceConnection, predict_start};
+pub use store_lock::StoreLock;
 use tailpost_backfill as backfill;
 use tailpost_backfill::{RowSampler, Rows};
 use tailpost_config::dsn::DatabaseDsn;
@@ -22,9 +28,7 @@ use tailpost_core::report::finding::{Finding, FindingLevel};
 use tailpost_delivered_rows as cleanup;
 use tailpost_delivered_rows::{CleanupContext, MarksContext};
 use tailpost_facts::PipelineHandles;
-use tailpost_source::contract::{
-    DatabaseDiscovery, LogPositions, Removal, SetupCheck, Source, StorageSizes, TemporaryReaders, TestEvents,
-};
+use tailpost_source::contract::{DatabaseDiscovery, LogPositions, Removal, StorageSizes, TemporaryReaders, TestEvents};
 use tailpost_source::ownership::waiting_rows::OutboxWithRows;
 use tailpost_source::{PositionOrTraces, SourceError};
 use tailpost_source_mongodb::MongodbSource;
@@ -42,10 +46,7 @@ use tailpost_table_access::SqlDatabase;
 use tailpost_table_access::comparison::check_comparison;
 
 /// All that each source adapter can do.
-pub trait Database:
-    Source + SetupCheck + LogPositions + TemporaryReaders + Removal + StorageSizes + TestEvents
-{
-}
+pub trait Database: Connections + LogPositions + TemporaryReaders + Removal + StorageSizes + TestEvents {}
 
 impl Database for PostgresSource {}
 impl Database for MysqlSource {}

@@ -3,23 +3,22 @@
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
-use tailpost_backfill::{Backfill, BeforeHalt, DecidedRefill, GapResponse, Rows, respond_to_halt};
+use tailpost_backfill::{BeforeHalt, DecidedRefill, GapResponse, Rows, respond_to_halt};
 use tailpost_config::SourceConfig;
-use tailpost_core::report::{Failure, RecoveryAction};
+use tailpost_core::report::{Diagnosis, Failure, RecoveryAction};
 use tailpost_source::backfill_plan::{BackfillPlan, BackfillPurpose};
 use tailpost_source::contract::{AcceptedGapEnd, LookedAhead, StreamRequest};
 use tailpost_source::{
     LogChannel, PipelineIdentity, RecoveryOverride, SourceError, SourceOptions, TableCoverageReport,
 };
-use tailpost_state::CheckpointLock;
 
-use super::{Database, rows_of};
+use super::{ConnectionEnd, Database, SourceConnection, StoreLock, rows_of};
 
 /// A source adapter, and the state that it keeps across connections.
 pub struct SourceFactory {
     source: Box<dyn Database>,
     rows: Box<dyn Rows>,
-    identity: Arc<PipelineIdentity>,
+    identity: PipelineIdentity,
     accepted: AcceptedGapEnd,
     looked_ahead: LookedAhead,
     report: TableCoverageReport,
@@ -31,7 +30,7 @@ impl SourceFactory {
         Self {
             source: super::of(source),
             rows: rows_of(source),
-            identity: Arc::new(identity),
+            identity,
             accepted: AcceptedGapEnd::default(),
             looked_ahead: LookedAhead::default(),
             report: TableCoverageReport::default(),
@@ -48,13 +47,9 @@ impl SourceFactory {
     }
 
     /// Like [`Self::run`], but returns each error as it is.
-    pub(super) async fn run_without_recovery(
-        &self,
-        options: SourceOptions,
-        log: &mut LogChannel,
-    ) -> Result<(), SourceError> {
+    pub async fn run_without_recovery(&self, options: SourceOptions, log: &mut LogChannel) -> Result<(), SourceError> {
         log.batches.set_outbox_fields(self.backfill.source.outbox_fields());
-        Box::pin(self.backfill_then_stream(options, None, None, &mut None, log)).await
+        Box::pin(self.backfill_then_stream(options, None, None, &mut StoreLock::default(), log)).await
     }
 
     pub fn identity(&self) -> &PipelineIdentity {
@@ -68,20 +63,17 @@ impl SourceFactory {
         log: &'a mut LogChannel,
     ) -> BoxFuture<'a, Result<(), SourceError>> {
         Box::pin(async move {
-            let mut lock = None;
+            let mut lock = StoreLock::default();
             let result = self.run_connections(options, &mut lock, log).await;
-            if let Some(lock) = lock {
-                lock.release().await;
-            }
+            lock.release().await;
             result
         })
     }
 
-    /// `lock` is for a source whose server has no lock.
     async fn run_connections(
         &self,
         mut options: SourceOptions,
-        lock: &mut Option<CheckpointLock>,
+        lock: &mut StoreLock,
         log: &mut LogChannel,
     ) -> Result<(), SourceError> {
         let source = &self.backfill.source;
@@ -89,12 +81,13 @@ impl SourceFactory {
         log.batches.is_pipeline = !self.identity.is_temporary_reader();
         log.batches.records_horizons = log.batches.is_pipeline && source.events_without_rows().is_none();
         let mut may_be_stale = log.may_have_stale_checkpoint();
-        let (mut refused, mut refill) = (None::<String>, None::<Box<DecidedRefill>>);
+        let (mut refused, mut refill) = (None::<Diagnosis>, None::<Box<DecidedRefill>>);
         loop {
             let streams = log.source_handle.stream_start_count();
             let after_refill = refill.as_ref().map(|decided| decided.before_next_halt);
             let mut has_tried_to_pass = refused.is_some() || refill.is_some();
-            let connecting = self.backfill_then_stream(options, refused.as_deref(), refill.take(), lock, log);
+            let may_accept_gap = options.recovery == RecoveryOverride::AcceptGap && !has_tried_to_pass;
+            let connecting = self.backfill_then_stream(options, refused.clone(), refill.take(), lock, log);
             let Err(error) = Box::pin(connecting).await else {
                 return Ok(());
             };
@@ -108,8 +101,9 @@ impl SourceFactory {
                 return Err(self.identity.explain_remedies(error));
             }
             if error.fault().shows_only_in_stream {
-                refused = Some(error.diagnosis().cause().to_owned());
-                if options.recovery == RecoveryOverride::AcceptGap {
+                refused = Some(error.diagnosis());
+                if may_accept_gap && self.identity.used_flag().is_none() {
+                    options.recovery = RecoveryOverride::AcceptGap;
                     continue;
                 }
             }
@@ -135,39 +129,44 @@ impl SourceFactory {
         }
     }
 
-    /// Runs a backfill or the `refill` if one is due, and then the stream. See [`StreamRequest::refused`].
+    /// Runs a backfill or the `refill` if one is due, and then the stream. See [`SourceConnection::refusal`].
     async fn backfill_then_stream(
         &self,
         mut options: SourceOptions,
-        refused: Option<&str>,
+        refused: Option<Diagnosis>,
         mut refill: Option<Box<DecidedRefill>>,
-        lock: &mut Option<CheckpointLock>,
+        lock: &mut StoreLock,
         log: &mut LogChannel,
     ) -> Result<(), SourceError> {
         loop {
-            let backfill = Backfill::attach_to_log_channel(&self.backfill, options, refill.take(), log);
-            let streaming = async {
-                let request = StreamRequest {
-                    identity: &self.identity,
-                    options,
-                    report: &self.report,
-                    refused,
-                    accepted: &self.accepted,
-                    looked_ahead: &self.looked_ahead,
-                    lock,
-                };
-                let left_out = log.batches.left_out.clone();
-                let streamed = match left_out.run_until_cancelled(self.source.stream(request, log)).await {
-                    Some(streamed) if !left_out.is_cancelled() => streamed,
-                    _ => Err(self.identity.left_out_error(log.batches.last_sent_position())),
-                };
-                log.notify_backfill_of_disconnect();
-                streamed
+            let left_out = log.batches.left_out.clone();
+            let connection = SourceConnection {
+                identity: &self.identity,
+                request: StreamRequest {
+                    stall_timeout: options.stall_timeout,
+                    progress_timeout: options.progress_timeout,
+                    once: options.once,
+                    again: options.again,
+                    source_handle: log.source_handle.clone(),
+                    report: self.report.clone(),
+                    backfill: Arc::clone(&self.backfill),
+                    accepted: self.accepted.clone(),
+                    looked_ahead: self.looked_ahead.clone(),
+                },
+                flag: options.recovery,
+                refusal: refused.clone(),
+                refill: refill.take(),
+                rows: &*self.rows,
+                store_lock: lock,
+                log,
             };
-            let (streamed, backfilled) = tokio::join!(streaming, Box::pin(backfill.run(&*self.rows)));
+            let ended = match left_out.run_until_cancelled(self.source.run(connection)).await {
+                Some(ended) if !left_out.is_cancelled() => ended,
+                _ => Err(self.identity.left_out_error(log.batches.last_sent_position())),
+            };
             let is_second_reading_due = self.looked_ahead.take_is_second_reading_due();
-            match backfilled.restore_log_channel(log, streamed) {
-                Ok(true) => {}
+            match ended {
+                Ok(ConnectionEnd::RowsSent) => {}
                 Err(error)
                     if is_second_reading_due && error.recovery_action() == RecoveryAction::RetryWhenThereIsRoom =>
                 {

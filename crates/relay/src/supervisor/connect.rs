@@ -250,7 +250,6 @@ mod tests {
             stop: CancellationToken::new(),
             claim: StartPositionSource::Ask(question),
             source_handle: SourceHandle::new(handles),
-            diversion: None,
         };
         let claimed = async {
             if answer.wait_until_asked().await {

@@ -162,7 +162,6 @@ impl<P: PartsFactory> Supervisor<P> {
             stop: signals.stop.clone(),
             claim,
             source_handle: SourceHandle::new(Arc::clone(&self.handles)),
-            diversion: None,
         };
         let delivery = self.pipeline.delivery;
         let connector = SourceConnector {

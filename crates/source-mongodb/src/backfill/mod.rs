@@ -17,8 +17,8 @@ use jiff::Timestamp;
 pub(crate) use plan::parse_filter;
 use sample::DocumentSampler;
 use snapshot::DocumentSnapshot;
+use tailpost_backfill::Backfill;
 use tailpost_backfill::inserted::identity_of_key;
-use tailpost_backfill::log_redirect::BackfillChannels;
 use tailpost_backfill::preflight::ExistingRowsCheck;
 use tailpost_backfill::refill::survey::{PipelinePast, RefillOutlook, RefillSurvey};
 use tailpost_backfill::{RowSampler, Rows, Snapshot};
@@ -47,7 +47,7 @@ impl Rows for MongodbSource {
     fn take_snapshot<'a: 'b, 'b>(
         &'a self,
         plan: &'a BackfillPlan,
-        start: &'b BackfillChannels,
+        start: &'b Backfill<'_>,
     ) -> BoxFuture<'b, Result<Box<dyn Snapshot + 'a>, SourceError>> {
         Box::pin(async move { Ok(Box::new(DocumentSnapshot::take(&self.config, plan, start).await?) as _) })
     }

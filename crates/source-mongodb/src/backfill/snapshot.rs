@@ -7,7 +7,7 @@ use std::collections::HashMap;
 
 use async_trait::async_trait;
 use bson::{Bson, RawDocument, RawDocumentBuf, doc};
-use tailpost_backfill::log_redirect::BackfillChannels;
+use tailpost_backfill::Backfill;
 use tailpost_backfill::row_sender::{RowSender, SnapshotRow};
 use tailpost_backfill::{InsertIdentifier, Snapshot};
 use tailpost_config::MongodbSourceConfig;
@@ -45,10 +45,10 @@ impl<'a> DocumentSnapshot<'a> {
     pub(super) async fn take(
         config: &'a MongodbSourceConfig,
         plan: &'a BackfillPlan,
-        diverted: &BackfillChannels,
+        backfill: &Backfill<'_>,
     ) -> Result<Self, SourceError> {
         let server = MongodbServer::connect(&config.dsn).await?;
-        let position = &diverted.position;
+        let position = &backfill.position;
         let collections = plan_collections(
             plan,
             &server,
@@ -60,7 +60,7 @@ impl<'a> DocumentSnapshot<'a> {
         let is_listed = |name: &str| collections.iter().any(|planned| planned.collection.full_name() == name);
         if let Some(cursor) = position.after.as_ref().filter(|cursor| !is_listed(&cursor.table)) {
             let table = cursor.table.to_string();
-            diverted.fail_unless_gap_accepted(TableError::Gone { table })?;
+            backfill.fail_unless_gap_accepted(TableError::Gone { table })?;
         }
         let replay = plan.replay_settings();
         replay.inspect(|replay| replay.note_missing_tables(is_listed));

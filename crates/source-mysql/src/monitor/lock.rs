@@ -13,7 +13,8 @@ use tailpost_clients::mysql::MysqlClientError;
 use tailpost_clients::mysql::client::MysqlClient;
 use tailpost_core::report::{Diagnosis, Failure};
 use tailpost_source::OwnershipError;
-use tailpost_source::ownership::{IdentityLocks, LockHolder, PipelineIdentity, RECHECK_DELAY};
+use tailpost_source::ownership::{IdentityLocks, LockHolder, RECHECK_DELAY};
+use tailpost_source::start::{ReaderPast, ReaderProfile};
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval, sleep, timeout};
 
 use crate::connection::server::quote_literal;
@@ -70,67 +71,8 @@ impl PipelineLock {
         }
     }
 
-    pub(crate) fn for_pipeline(identity: &PipelineIdentity) -> Self {
-        Self::new(identity.name(), identity.identity_locks())
-    }
-
-    /// Takes the lock, which is held as long as the connection stays active.
-    ///
-    /// # Errors
-    /// The error of [`Self::error_if_held_by_other`] if another connection holds the lock.
-    pub(crate) async fn acquire(
-        self,
-        mut client: MysqlClient,
-        identity: &PipelineIdentity,
-        has_checkpoint: bool,
-    ) -> Result<HeldLock, MysqlError> {
-        let timeout = format!("SET SESSION wait_timeout = {}", LOCK_IDLE_TIMEOUT.as_secs());
-        client
-            .query(
-                "set wait_timeout for the connection that holds the pipeline's lock",
-                &timeout,
-            )
-            .await?;
-        let seen = LockVerifiedAt::now();
-        let name = quote_literal(&self.name);
-        // The identity locks come first, so that nobody sees the pipeline's lock without them. Wait up to one second for the lock, because our
-        // own previous connection may still be closing.
-        let identity_locks = self
-            .identity_locks
-            .locks_to_hold()
-            .chain((!has_checkpoint).then_some(WITHOUT_POSITION))
-            .map(|number| format!("GET_LOCK({}, 0)", identity_lock_name_sql(number, "CONNECTION_ID()")));
-        let identity_locks = format!("SELECT {}", identity_locks.collect::<Vec<_>>().join(", "));
-        client
-            .query(TAKING, &identity_locks)
-            .await
-            .map_err(add_remedy_if_lock_denied)?;
-        let statement = format!("SELECT GET_LOCK({name}, 1)");
-        let rows = client
-            .query(TAKING, &statement)
-            .await
-            .map_err(add_remedy_if_lock_denied)?;
-        if rows.first().and_then(|row| row.first()).and_then(Option::as_deref) != Some("1") {
-            let busy = self
-                .error_if_held_by_other(&mut client, identity, has_checkpoint)
-                .await?;
-            if matches!(busy, Some(MysqlError::InUse { .. }))
-                && (has_checkpoint || self.has_holder_with_position(&mut client).await?)
-            {
-                identity.note_run_of_other_instance();
-            }
-            return Err(busy.unwrap_or(MysqlError::InUse {
-                connection: "?".to_owned(),
-            }));
-        }
-        let mut timer = interval(CHECK_INTERVAL);
-        timer.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        Ok(HeldLock {
-            lock: self,
-            client,
-            seen,
-            timer,
-        })
+    pub(crate) fn for_pipeline(reader: &ReaderProfile) -> Self {
+        Self::new(&reader.name, reader.identity_locks.clone())
     }
 
     /// Checks that the server allows `GET_LOCK`, using a lock name that no pipeline has.
@@ -145,12 +87,12 @@ impl PipelineLock {
     }
 
     /// The error for a lock that another connection holds; `None` if the lock is free. Only behind the same pipeline is it
-    /// a reason to stand by. `has_checkpoint` says whether this pipeline has run before.
+    /// a reason to stand by.
     pub(crate) async fn error_if_held_by_other(
         &self,
         client: &mut MysqlClient,
-        identity: &PipelineIdentity,
-        has_checkpoint: bool,
+        reader: &ReaderProfile,
+        past: ReaderPast,
     ) -> Result<Option<MysqlError>, MysqlError> {
         let mut found = self.query_holder(client).await?;
         if found.as_ref().is_some_and(|(_, holder)| holder.is_other_pipeline()) {
@@ -158,12 +100,12 @@ impl PipelineLock {
             found = self.query_holder(client).await?;
         }
         Ok(found.map(|(connection, holder)| match holder {
-            LockHolder::Unknown if !has_checkpoint => MysqlError::LockBusy { connection },
-            LockHolder::Similar if !identity.owns_similar_reader(has_checkpoint) => MysqlError::LockBusy { connection },
+            LockHolder::Unknown if !past.has_checkpoint => MysqlError::LockBusy { connection },
+            LockHolder::Similar if !past.owns_similar_reader => MysqlError::LockBusy { connection },
             LockHolder::SamePipeline | LockHolder::Similar | LockHolder::Unknown => MysqlError::InUse { connection },
             LockHolder::OtherName | LockHolder::OtherScope => MysqlError::from(Box::new(OwnershipError::LockOfOther {
-                name: identity.name().to_owned(),
-                own: identity.selected_patterns().clone(),
+                name: reader.name.clone(),
+                own: reader.patterns.clone(),
                 connection,
             })),
         }))
@@ -212,17 +154,78 @@ async fn query_lock_condition(client: &mut MysqlClient, condition: &str) -> Resu
     Ok(rows.first().and_then(|row| row.first()).and_then(Option::as_deref) == Some("1"))
 }
 
-/// The pipeline's lock together with the connection that holds it.
+/// The connection that takes and holds the pipeline's lock.
 #[derive(Debug)]
-pub(crate) struct HeldLock {
+pub(crate) struct LockConnection {
     lock: PipelineLock,
     /// The lock's connection. Other statements may use it between lock checks, and they also keep it alive.
     pub(crate) client: MysqlClient,
+    /// `tailpost check` never takes the lock.
+    is_held: bool,
     seen: LockVerifiedAt,
     timer: Interval,
 }
 
-impl HeldLock {
+impl LockConnection {
+    pub(crate) fn new(reader: &ReaderProfile, client: MysqlClient) -> Self {
+        let mut timer = interval(CHECK_INTERVAL);
+        timer.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        Self {
+            lock: PipelineLock::for_pipeline(reader),
+            client,
+            is_held: false,
+            seen: LockVerifiedAt::now(),
+            timer,
+        }
+    }
+
+    /// Takes the lock, which is held as long as the connection stays active.
+    ///
+    /// # Errors
+    /// The error of [`PipelineLock::error_if_held_by_other`] if another connection holds the lock.
+    pub(crate) async fn acquire(&mut self, reader: &ReaderProfile, past: ReaderPast) -> Result<(), MysqlError> {
+        let (lock, client) = (&self.lock, &mut self.client);
+        let timeout = format!("SET SESSION wait_timeout = {}", LOCK_IDLE_TIMEOUT.as_secs());
+        client
+            .query(
+                "set wait_timeout for the connection that holds the pipeline's lock",
+                &timeout,
+            )
+            .await?;
+        let seen = LockVerifiedAt::now();
+        let name = quote_literal(&lock.name);
+        // The identity locks come first, so that nobody sees the pipeline's lock without them. Wait up to one second for the lock, because our
+        // own previous connection may still be closing.
+        let identity_locks = lock
+            .identity_locks
+            .locks_to_hold()
+            .chain((!past.has_checkpoint).then_some(WITHOUT_POSITION))
+            .map(|number| format!("GET_LOCK({}, 0)", identity_lock_name_sql(number, "CONNECTION_ID()")));
+        let identity_locks = format!("SELECT {}", identity_locks.collect::<Vec<_>>().join(", "));
+        client
+            .query(TAKING, &identity_locks)
+            .await
+            .map_err(add_remedy_if_lock_denied)?;
+        let statement = format!("SELECT GET_LOCK({name}, 1)");
+        let rows = client
+            .query(TAKING, &statement)
+            .await
+            .map_err(add_remedy_if_lock_denied)?;
+        if rows.first().and_then(|row| row.first()).and_then(Option::as_deref) != Some("1") {
+            let busy = lock.error_if_held_by_other(client, reader, past).await?;
+            if matches!(busy, Some(MysqlError::InUse { .. }))
+                && (past.has_checkpoint || lock.has_holder_with_position(client).await?)
+            {
+                reader.note_run_of_other_instance();
+            }
+            return Err(busy.unwrap_or(MysqlError::InUse {
+                connection: "?".to_owned(),
+            }));
+        }
+        (self.is_held, self.seen) = (true, seen);
+        Ok(())
+    }
+
     pub(crate) fn last_verified_at(&self) -> LockVerifiedAt {
         self.seen
     }
@@ -270,6 +273,9 @@ impl HeldLock {
     /// # Errors
     /// Returns [`MysqlError::LockLost`] if the lock is lost in the meantime.
     pub(crate) async fn keep_alive_during<T>(&mut self, wait: impl Future<Output = T>) -> Result<T, MysqlError> {
+        if !self.is_held {
+            return Ok(wait.await);
+        }
         tokio::pin!(wait);
         loop {
             tokio::select! {

@@ -11,7 +11,7 @@ pub(crate) mod retention;
 use std::time::Duration;
 
 use horizon::TransactionList;
-use lock::{HeldLock, LockVerifiedAt};
+use lock::{LockConnection, LockVerifiedAt};
 use tailpost_clients::mysql::MysqlClientError;
 use tailpost_clients::mysql::client::MysqlClient;
 use tailpost_core::batch::LogBatch;
@@ -54,7 +54,7 @@ enum LockState {
 /// Polls the server and publishes its observations to the binlog stream.
 #[derive(Debug)]
 pub(crate) struct MysqlMonitor {
-    held: HeldLock,
+    held: LockConnection,
     source_handle: SourceHandle,
     observed: watch::Sender<MysqlObservation>,
     /// Whether the position has no GTIDs and the monitor still waits for the server to enable them.
@@ -78,7 +78,7 @@ pub(crate) struct LockStatusView(watch::Receiver<MysqlObservation>);
 
 impl MysqlMonitor {
     pub(crate) fn new(
-        held: HeldLock,
+        held: LockConnection,
         source_handle: SourceHandle,
         wait_point: Option<SemiSyncWaitPoint>,
         awaits_gtids: bool,

@@ -1,20 +1,19 @@
 //! The checks that `tailpost check` runs on a MySQL or MariaDB server.
 
 mod retention;
-mod start;
 mod tables;
+
+use std::sync::Arc;
 
 use tailpost_clients::mysql::MysqlClientError;
 use tailpost_clients::mysql::client::MysqlClient;
 use tailpost_config as config;
-use tailpost_config::MysqlHost;
+use tailpost_config::{MysqlHost, MysqlStart};
 use tailpost_core::report::finding::Finding;
 use tailpost_core::report::{ACCOUNT, Failure, diagnosis};
 use tailpost_core::row::NameCase;
-use tailpost_source::SourceError;
-use tailpost_source::contract::FirstStart;
-use tailpost_source::{PipelineIdentity, PositionOrTraces};
-use tailpost_table_access::comparison::find_open_gap;
+use tailpost_source::contract::SetupRequest;
+use tailpost_source::start::ReaderProfile;
 
 use super::connection::endpoint::MysqlEndpoint;
 use super::connection::managed;
@@ -22,33 +21,20 @@ use super::connection::server::{Flavor, LogGtids, MysqlServerInfo, ServerVariabl
 use super::error::MysqlError;
 use super::monitor::coverage::build_grant_select_sql;
 use super::monitor::lock::PipelineLock;
-use super::start::ownership::BinlogOwnershipCheck;
-use super::start::session::{is_full_row_image, register_as_replica};
+use super::start::session::{BinlogServer, is_full_row_image, register_as_replica};
 use super::stream::semi_sync::SemiSyncWaitPoint;
-use crate::MysqlSource;
 
 /// The server's error codes.
 const DATABASE_DENIED: u16 = 1044;
 const PRIVILEGE_MISSING: u16 = 1227;
 
-/// Runs all checks without changing anything on the server. `first_start` is `None` if there is a checkpoint, and
-/// `beginning` is `None` if the checkpoint could not be read.
+/// Runs all checks without changing anything on the server.
 pub(crate) async fn check_mysql_setup(
-    config: &config::MysqlSourceConfig,
-    identity: &PipelineIdentity,
-    first_start: Option<FirstStart<'_>>,
-    beginning: Option<&PositionOrTraces>,
+    config: &Arc<config::MysqlSourceConfig>,
+    request: SetupRequest<'_, BinlogServer>,
 ) -> Vec<Finding> {
     let mut findings = Vec::new();
-    if let Err(error) = Box::pin(connect_and_run_setup_checks(
-        config,
-        identity,
-        first_start,
-        beginning,
-        &mut findings,
-    ))
-    .await
-    {
+    if let Err(error) = Box::pin(connect_and_run_setup_checks(config, request, &mut findings)).await {
         let subject = match (&error, config.dsn.hosts.as_slice()) {
             (MysqlError::Client(MysqlClientError::TlsSetup(_)), _) => "TLS".to_owned(),
             (_, [host]) => host.to_string(),
@@ -92,10 +78,8 @@ fn remedy_listing_all_grants(config: &config::MysqlSourceConfig, code: u16) -> S
 }
 
 async fn connect_and_run_setup_checks(
-    config: &config::MysqlSourceConfig,
-    identity: &PipelineIdentity,
-    first_start: Option<FirstStart<'_>>,
-    beginning: Option<&PositionOrTraces>,
+    config: &Arc<config::MysqlSourceConfig>,
+    request: SetupRequest<'_, BinlogServer>,
     findings: &mut Vec<Finding>,
 ) -> Result<(), MysqlError> {
     let (endpoint, mut client) =
@@ -116,26 +100,18 @@ async fn connect_and_run_setup_checks(
     if let Err(error) = PipelineLock::check_named_locks_allowed(&mut client).await {
         findings.push(Finding::bad("lock", error.diagnosis()));
     }
-    findings.extend(check_server_id_conflict(&mut client, config, identity, facts.flavor).await);
+    findings.extend(check_server_id_conflict(&mut client, config, request.reader, facts.flavor).await);
     check_binlog_format(config, &facts, findings);
     findings.extend(check_rows_event_fragment_size(&facts.variables));
     check_gtids_and_server_id(config, &facts, findings);
     findings.extend(retention::check_binlog_retention(&mut client, &facts.variables).await?);
     check_crash_durability_settings(&facts, findings);
-    let ownership_check = BinlogOwnershipCheck {
-        identity,
-        endpoint: &endpoint,
-    };
-    if let Some(beginning) = beginning {
-        let checking = start::check_start_position(ownership_check, config, &mut client, beginning, findings);
-        let refusal = Box::pin(checking).await.err().map(SourceError::from);
-        let gap = beginning.from.as_ref().and_then(|saved| find_open_gap(saved, false));
-        if let Some(error) = refusal.or(gap.map(SourceError::from)) {
-            let rows = MysqlSource::new(config).into_rows();
-            let checking = tailpost_backfill::check_halt(&rows, identity, "binlog", error, Some(beginning));
-            findings.extend(Box::pin(checking).await);
-        }
+    if let Some(check_start) = request.check_start {
+        let server = BinlogServer::new(config, request.reader, endpoint.clone(), endpoint.connect().await?);
+        findings.extend(check_start(server).await);
+        findings.extend(request.loss_risk.filter(|_| config.start == MysqlStart::Latest));
     }
+    let first_start = request.first_start;
     tables::check_table_selection(&mut client, config, &facts, first_start.is_some(), findings).await?;
     if let Some(first_start) = first_start.filter(|_| !facts.variables.logs_column_names()) {
         findings.extend(
@@ -224,7 +200,7 @@ async fn check_replication_privilege(
 async fn check_server_id_conflict(
     client: &mut MysqlClient,
     config: &config::MysqlSourceConfig,
-    identity: &PipelineIdentity,
+    reader: &ReaderProfile,
     flavor: Flavor,
 ) -> Option<Finding> {
     // MySQL before 8.0.22 knows only SHOW SLAVE HOSTS. MariaDB requires REPLICATION MASTER ADMIN for it, which tailpost
@@ -243,10 +219,7 @@ async fn check_server_id_conflict(
     let wanted = config.server_id.to_string();
     let cell = |row: &[Option<String>], column: usize| row.get(column).cloned().flatten().unwrap_or_default();
     let found = replicas?.into_iter().find(|row| cell(row, 0) == wanted)?;
-    if !matches!(
-        PipelineLock::for_pipeline(identity).query_holder(client).await,
-        Ok(None)
-    ) {
+    if !matches!(PipelineLock::for_pipeline(reader).query_holder(client).await, Ok(None)) {
         // The pipeline is running, so the replica with this id is the pipeline itself.
         return None;
     }

@@ -3,14 +3,14 @@
 use std::time::{Duration, SystemTime};
 
 use jiff::Timestamp;
+use tailpost_clients::mysql::client::MysqlClient;
 use tailpost_config as config;
 use tailpost_config::MysqlStart;
 use tailpost_core::position::{BinlogCoordinates, MysqlPosition};
-use tailpost_source::RecoveryOverride;
 use tailpost_source::discovery::FirstStart;
 use tailpost_source::ownership::waiting_rows::StartPoint;
 
-use super::setup::plan_start;
+use super::setup::first_start_position;
 use crate::connection::endpoint::MysqlEndpoint;
 use crate::connection::server::{Flavor, LogGtids, MysqlServerInfo, query_gtids_at, require_event_start_at_offset};
 use crate::error::MysqlError;
@@ -26,7 +26,16 @@ pub(crate) async fn resolve_start_position(
 ) -> Result<MysqlPosition, MysqlError> {
     let (_, mut client) = MysqlEndpoint::connect_to_first_usable(&config.dsn, config.galera_node.as_deref()).await?;
     let facts = MysqlServerInfo::query(&mut client).await?;
-    let place = match &start {
+    locate_start(&mut client, &facts, &start).await
+}
+
+/// Returns the position that `start` names on a connected server.
+pub(super) async fn locate_start(
+    client: &mut MysqlClient,
+    facts: &MysqlServerInfo,
+    start: &MysqlStart,
+) -> Result<MysqlPosition, MysqlError> {
+    let place = match start {
         MysqlStart::File { file, position } => Some(BinlogCoordinates {
             file: file.as_str().into(),
             pos: *position,
@@ -34,14 +43,14 @@ pub(crate) async fn resolve_start_position(
         _ => None,
     };
     let gtids = match (&place, facts.flavor) {
-        (Some(place), Flavor::Mariadb) => query_gtids_at(&mut client, place).await?,
+        (Some(place), Flavor::Mariadb) => query_gtids_at(client, place).await?,
         _ => None,
     };
-    let plan = plan_start(None, &facts, &start, gtids.as_ref(), RecoveryOverride::Nothing, None)?;
+    let position = first_start_position(facts, start, gtids.as_ref())?;
     if let (Some(place), Flavor::Mysql) = (place, facts.flavor) {
-        require_event_start_at_offset(&mut client, place).await?;
+        require_event_start_at_offset(client, place).await?;
     }
-    Ok(plan.position)
+    Ok(position)
 }
 
 /// Finds the last binlog file that was begun before `time`, or else the oldest. Returns its name and when it was begun.

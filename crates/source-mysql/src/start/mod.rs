@@ -2,7 +2,7 @@
 
 mod binlog_comparison;
 pub(crate) mod binlog_mismatch;
+mod earlier_runs;
 pub(crate) mod given_position;
-pub(crate) mod ownership;
 pub(crate) mod session;
 pub(crate) mod setup;

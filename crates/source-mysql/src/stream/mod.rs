@@ -27,10 +27,11 @@ use tailpost_clients::transport::Transport;
 use tailpost_config as config;
 use tailpost_core::batch::LogBatch;
 use tailpost_core::position::{BinlogCoordinates, MysqlPosition};
-use tailpost_core::report::{Diagnosis, Failure, diagnosis, log_failure};
+use tailpost_core::report::{Failure, diagnosis, log_failure};
 use tailpost_source::channel::read_ahead::SMALL_READ;
 use tailpost_source::channel::read_rows::fold_name;
 use tailpost_source::select::ChangeSelector;
+use tailpost_source::start::ReadTerms;
 use tailpost_source::{DatabaseError, LogChannel, SourceError, TableCoverageReport};
 use tailpost_table_access::comparison::{Moment, RowComparison};
 use tokio::io::AsyncReadExt;
@@ -127,11 +128,10 @@ pub(crate) struct BinlogStreamOptions {
     /// The stream's start position. Error messages use it, together with the server's `oldest` position at that time.
     pub(crate) from: MysqlPosition,
     pub(crate) oldest: BinlogCoordinates,
-    pub(crate) gap: Option<Diagnosis>,
     /// The server's address and version, for log messages.
     pub(crate) server: String,
     pub(crate) connection: u32,
-    pub(crate) start_message: &'static str,
+    pub(crate) terms: ReadTerms,
 }
 
 impl BinlogStreamOptions {
@@ -143,16 +143,9 @@ impl BinlogStreamOptions {
             server_id = self.config.server_id,
             connection = self.connection,
             "{}",
-            self.start_message
+            self.terms.start_message
         );
-        if let Some(gap) = &self.gap {
-            tracing::warn!(
-                gap = gap.cause(),
-                position = %self.from,
-                "a gap was accepted by the operator; events before this position may be missing"
-            );
-            log.source_handle.record_accepted_gap();
-        }
+        self.terms.report_gap(&log.source_handle);
         log.source_handle.record_stream_start();
     }
 }

@@ -7,7 +7,9 @@ use std::collections::{BTreeSet, HashMap};
 
 use tailpost_core::position::Lsn;
 use tailpost_core::row::Table;
-use tailpost_source::table_coverage::renamed_outboxes::{RowInRenamedOutbox, warn_former_outbox_is_not_published};
+use tailpost_facts::SourceHandle;
+use tailpost_source::start::AcceptedGap;
+use tailpost_source::table_coverage::renamed_outboxes::RowInRenamedOutbox;
 
 /// The most tables that are remembered after they have left the selection. The oldest table is forgotten first.
 const MAX_FORMER_OUTBOXES: usize = 1000;
@@ -26,7 +28,7 @@ pub(crate) struct EarlierOutboxes {
     /// The OIDs of the tables whose rows this stream skips for the operator.
     given_up: BTreeSet<u32>,
     /// While `--accept-gap` is unused: the end of the log at the start. Only an earlier row can have caused a halt.
-    may_give_up_before: Option<Lsn>,
+    may_give_up_before: Option<(Lsn, SourceHandle)>,
 }
 
 impl EarlierOutboxes {
@@ -36,6 +38,7 @@ impl EarlierOutboxes {
         selected: &BTreeSet<u32>,
         log_end: Lsn,
         given_up: Option<BTreeSet<u32>>,
+        source_handle: &SourceHandle,
     ) -> Self {
         Self {
             selected_since: saved
@@ -43,7 +46,10 @@ impl EarlierOutboxes {
                 .chain(given_up.iter().flatten())
                 .map(|id| (*id, selected.contains(id).then_some(log_end)))
                 .collect(),
-            may_give_up_before: given_up.as_ref().is_some_and(BTreeSet::is_empty).then_some(log_end),
+            may_give_up_before: given_up
+                .as_ref()
+                .is_some_and(BTreeSet::is_empty)
+                .then(|| (log_end, source_handle.clone())),
             given_up: given_up.unwrap_or_default(),
         }
     }
@@ -66,9 +72,9 @@ impl EarlierOutboxes {
             return Ok(None);
         }
         let table = format!("{}.{}", table.schema, table.name);
-        if self.may_give_up_before.take_if(|end| lsn < *end).is_some() {
+        if let Some((_, source_handle)) = self.may_give_up_before.take_if(|(end, _)| lsn < *end) {
             self.given_up.insert(id);
-            warn_former_outbox_is_not_published(&table);
+            AcceptedGap::FormerOutbox(table.clone()).report(&source_handle);
         }
         if !self.given_up.contains(&id) {
             return Err(RowInRenamedOutbox { table });

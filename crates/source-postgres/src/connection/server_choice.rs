@@ -12,6 +12,7 @@ use tailpost_clients::postgres::PostgresClientError;
 use tailpost_clients::postgres::endpoint::{PostgresEndpoint, session_attrs_to_try};
 use tailpost_clients::tls;
 use tailpost_config as config;
+use tailpost_core::position::Lsn;
 use tailpost_core::report::{Failure, RecoveryAction, log_failure};
 use tokio_postgres::config::TargetSessionAttrs;
 use tokio_postgres::error::SqlState;
@@ -22,14 +23,15 @@ use super::managed;
 use crate::OLDEST_VERSION;
 use crate::error::PostgresError;
 use crate::pgoutput::encoding::Encoding;
+use crate::publication::age::check_publication_predates_slot;
 use crate::start::setup::ClusterFacts;
 use crate::start::timeline::TimelineHistory;
 use crate::start::wal_level;
 use crate::stream::starter::ReplicationStarter;
 
 /// The state of a search for a usable server among those in the DSN.
-pub(crate) struct UsableServerSearch<'a> {
-    config: &'a Arc<config::PostgresSourceConfig>,
+pub(crate) struct UsableServerSearch {
+    config: Arc<config::PostgresSourceConfig>,
     tls: Arc<ClientConfig>,
     /// The DSN has more than one server.
     several: bool,
@@ -56,10 +58,42 @@ pub(crate) struct ConnectedServer {
     pub(crate) slot: Option<SlotFacts>,
 }
 
+impl ConnectedServer {
+    pub(crate) async fn query(
+        config: &Arc<config::PostgresSourceConfig>,
+        endpoint: &PostgresEndpoint,
+        tls: &Arc<ClientConfig>,
+        control: ControlConnection,
+        server: ClusterFacts,
+        in_recovery: bool,
+    ) -> Result<Self, PostgresError> {
+        Ok(Self {
+            starter: ReplicationStarter {
+                config: Arc::clone(config),
+                endpoint: endpoint.clone(),
+                tls: Arc::clone(tls),
+                server,
+                encoding: Encoding::from_name(&control.query_setting("server_encoding").await?),
+                identity_locks: None,
+            },
+            database: control.query_database_name().await?,
+            slot: control.query_slot(&config.slot).await?,
+            control,
+            in_recovery,
+        })
+    }
+
+    /// Returns the error that a stream at `from` would meet, because the publication is newer than the slot's rows.
+    pub(crate) async fn find_rows_before_publication(&self, from: Lsn) -> Result<Option<PostgresError>, PostgresError> {
+        let connect = self.starter.connect();
+        check_publication_predates_slot(&self.control, connect, &self.starter.config, from).await
+    }
+}
+
 type ServerAndSender = (ConnectedServer, Result<ReplicationClient, PostgresError>);
 
-impl<'a> UsableServerSearch<'a> {
-    pub(crate) fn new(config: &'a Arc<config::PostgresSourceConfig>) -> Result<Self, PostgresError> {
+impl UsableServerSearch {
+    pub(crate) fn new(config: &Arc<config::PostgresSourceConfig>) -> Result<Self, PostgresError> {
         let endpoints = PostgresEndpoint::list_from_dsn(&config.dsn);
         let round = |attributes| {
             endpoints
@@ -68,7 +102,7 @@ impl<'a> UsableServerSearch<'a> {
                 .map(move |endpoint| CandidateServer { endpoint, attributes })
         };
         Ok(Self {
-            config,
+            config: Arc::clone(config),
             tls: tls::client_config(&config.dsn.ssl, tls::LIBPQ)?,
             several: endpoints.len() > 1,
             prefers_primary: endpoints.len() > 1 && prefers_primary(&config.dsn),
@@ -127,7 +161,7 @@ impl<'a> UsableServerSearch<'a> {
 
     /// Connects to a server, checks its settings, and reads its identity and the slot's state.
     async fn connect_and_inspect(&self, candidate: &CandidateServer) -> Result<ServerAndSender, PostgresError> {
-        let config = self.config;
+        let config = &self.config;
         let CandidateServer { endpoint, attributes } = candidate;
         let control = ControlConnection::connect(&config.dsn, endpoint, &self.tls).await?;
         let in_recovery = control.is_in_recovery().await?;
@@ -154,9 +188,8 @@ impl<'a> UsableServerSearch<'a> {
             }
             Err(error) => return Err(managed::add_hosting_remedy(&control, error).await),
         };
-        let database = control.query_database_name().await?;
-        let slot = control.query_slot(&config.slot).await?;
-        match &slot {
+        let reached = ConnectedServer::query(config, endpoint, &self.tls, control, server, in_recovery).await?;
+        match &reached.slot {
             None if self.several && in_recovery => {
                 return Err(PostgresError::SlotNotOnStandby {
                     slot: config.slot.clone(),
@@ -169,7 +202,9 @@ impl<'a> UsableServerSearch<'a> {
                     address: endpoint.address(),
                 });
             }
-            Some(slot) if in_recovery && is_slot_of_former_primary(slot, &server, self.prefers_primary) => {
+            Some(slot)
+                if in_recovery && is_slot_of_former_primary(slot, &reached.starter.server, self.prefers_primary) =>
+            {
                 return Err(PostgresError::SlotOfFormerPrimary {
                     slot: config.slot.clone(),
                     address: endpoint.address(),
@@ -177,20 +212,6 @@ impl<'a> UsableServerSearch<'a> {
             }
             _ => {}
         }
-        let reached = ConnectedServer {
-            starter: ReplicationStarter {
-                config: Arc::clone(config),
-                endpoint: endpoint.clone(),
-                tls: Arc::clone(&self.tls),
-                server,
-                encoding: Encoding::from_name(&control.query_setting("server_encoding").await?),
-                identity_locks: None,
-            },
-            control,
-            in_recovery,
-            database,
-            slot,
-        };
         Ok((reached, client))
     }
 }

@@ -2,40 +2,34 @@
 
 pub(crate) mod capacity;
 mod failover;
-mod start;
+mod slot;
 
 use std::sync::Arc;
 
 use rustls::ClientConfig;
-use tailpost_backfill as backfill;
 use tailpost_clients::postgres::endpoint::PostgresEndpoint;
 use tailpost_clients::tls;
 use tailpost_config as config;
 use tailpost_core::report::finding::Finding;
 use tailpost_core::report::{Failure, RecoveryAction, diagnosis};
-use tailpost_source::SourceError;
+use tailpost_source::contract::SetupRequest;
 use tailpost_source::table_coverage::StoppedReplica;
-use tailpost_source::{PipelineIdentity, PositionOrTraces};
-use tailpost_table_access::comparison::find_open_gap;
 
 use super::connection::client::ReplicationClient;
 use super::connection::control::{ControlConnection, check_target_session_attrs};
-use super::connection::server_choice::identify_system;
+use super::connection::server_choice::{ConnectedServer, identify_system};
 use super::connection::{managed, pooler};
 use super::error::PostgresError;
 use super::monitor::{replay_slot, standby};
-use super::start::ownership::SlotOwnershipCheck;
+use super::start::session::WalServer;
 use super::start::wal_level;
 use super::stream::synchronous;
 use super::{OLDEST_VERSION, publication};
-use crate::PostgresSource;
 
-/// Checks the servers, the publication and the slot, without changing them. `beginning` is `None` if the checkpoint could
-/// not be read.
+/// Checks the servers, the publication and the slot, without changing them.
 pub(crate) async fn check_postgres_setup(
-    config: &config::PostgresSourceConfig,
-    identity: &PipelineIdentity,
-    beginning: Option<&PositionOrTraces>,
+    config: &Arc<config::PostgresSourceConfig>,
+    request: SetupRequest<'_, WalServer>,
 ) -> Vec<Finding> {
     let mut findings = Vec::new();
     let tls = match tls::client_config(&config.dsn.ssl, tls::LIBPQ) {
@@ -45,16 +39,7 @@ pub(crate) async fn check_postgres_setup(
     let endpoints = PostgresEndpoint::list_from_dsn(&config.dsn);
     let several = endpoints.len() > 1;
     for endpoint in endpoints {
-        match Box::pin(check_server(
-            config,
-            &endpoint,
-            several,
-            (identity, beginning),
-            &tls,
-            &mut findings,
-        ))
-        .await
-        {
+        match Box::pin(check_server(config, &endpoint, several, &request, &tls, &mut findings)).await {
             Ok(()) => {}
             // With several servers in the DSN, one that is down or is not the primary is only a warning.
             Err(error) if several && error.recovery_action() == RecoveryAction::Retry => {
@@ -73,10 +58,10 @@ pub(crate) async fn check_postgres_setup(
 }
 
 async fn check_server(
-    config: &config::PostgresSourceConfig,
+    config: &Arc<config::PostgresSourceConfig>,
     endpoint: &PostgresEndpoint,
     several: bool,
-    (identity, beginning): (&PipelineIdentity, Option<&PositionOrTraces>),
+    request: &SetupRequest<'_, WalServer>,
     tls: &Arc<ClientConfig>,
     findings: &mut Vec<Finding>,
 ) -> Result<(), PostgresError> {
@@ -125,7 +110,7 @@ async fn check_server(
     }
     let warning = synchronous::synchronous_standby_warning(&control, &config.dsn).await?;
     findings.extend(warning.map(|text| Finding::warning("synchronous standbys", text)));
-    let is_first_start = beginning.map_or(slot.is_none(), |beginning| beginning.from.is_none());
+    let is_first_start = request.first_start.is_some() && (request.check_start.is_some() || slot.is_none());
     findings.extend(publication::check_publication(&control, config, is_first_start).await?);
     findings.extend(replay_slot::check_replay_slot(&control, config).await?);
     if !in_recovery {
@@ -134,19 +119,11 @@ async fn check_server(
     let Some(mut client) = replication else {
         return Ok(());
     };
-    let ownership_check = SlotOwnershipCheck {
-        identity,
-        config,
-        control: &control,
-        server: &identify_system(&mut client).await?,
-    };
-    let connect = Box::pin(ReplicationClient::connect(&config.dsn, endpoint, tls));
-    let checked =
-        start::add_slot_findings(ownership_check, (client, connect), slot.as_ref(), beginning, findings).await;
-    let gap = beginning.and_then(|beginning| find_open_gap(beginning.from.as_ref()?, false));
-    if let Some(error) = checked.err().map(SourceError::from).or(gap.map(SourceError::from)) {
-        let rows = PostgresSource::new(config).into_rows();
-        findings.extend(Box::pin(backfill::check_halt(&rows, identity, "slot", error, beginning)).await);
+    let cluster = identify_system(&mut client).await?;
+    let reached = ConnectedServer::query(config, endpoint, tls, control, cluster, in_recovery).await?;
+    let server = WalServer::new(reached, client, request.reader, None).await?;
+    if let Err(error) = Box::pin(server.check_slot(request, findings)).await {
+        findings.push(Finding::bad("slot", error.diagnosis()));
     }
     Ok(())
 }

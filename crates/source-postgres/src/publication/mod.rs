@@ -21,8 +21,8 @@ use tailpost_backfill::ExistingRowsDecision;
 use tailpost_config as config;
 use tailpost_core::report::finding::Finding;
 use tailpost_core::report::{Failure, diagnosis};
-use tailpost_source::RecoveryOverride;
 use tailpost_source::select::ChangeSelector;
+use tailpost_source::start::WantedStart;
 
 use self::admin_setup::check_can_create_publication;
 pub(crate) use self::catalog::query_catalog_fingerprint;
@@ -39,14 +39,15 @@ pub(crate) async fn ensure_publication<'a>(
     control: &ControlConnection,
     config: &'a config::PostgresSourceConfig,
     selector: &'a ChangeSelector,
-    (is_first, recovery): (bool, RecoveryOverride),
+    wanted: &WantedStart,
     again: bool,
 ) -> Result<PublicationCoverage<'a>, PostgresError> {
     let name = &config.publication;
     let mut coverage = PublicationCoverage::read(control, config, selector).await?;
-    let first_start = is_first || recovery != RecoveryOverride::Nothing;
+    let is_first = wanted.has_no_past();
+    let first_start = is_first || wanted.is_recovery();
     // `--accept-gap` must be able to release a renamed outbox, whose old name then matches no table.
-    let may_lack_table = !is_first && recovery == RecoveryOverride::AcceptGap && coverage.publication.is_some();
+    let may_lack_table = !is_first && wanted.may_skip_unusable_events && coverage.publication.is_some();
     // A temporary slot means `tailpost tail`, which only watches and so cannot lose events.
     if first_start && !may_lack_table && !again && !config.slot_kind.is_temporary() {
         for gap in coverage.find_uncaptured_tables() {
@@ -108,12 +109,11 @@ pub(crate) async fn ensure_publication<'a>(
 }
 
 /// Adds the missing tables whose rows a backfill sends, or the pipeline file skips. The others are left to an adoption.
-/// Returns true if it added any.
 pub(crate) async fn add_tables_needing_no_copy(
     control: &ControlConnection,
     coverage: &PublicationCoverage<'_>,
     old_rows: &ExistingRowsDecision,
-) -> Result<bool, PostgresError> {
+) -> Result<(), PostgresError> {
     let mut tables = coverage.addable_tables();
     tables.retain(|table| {
         table
@@ -129,7 +129,7 @@ pub(crate) async fn add_tables_needing_no_copy(
         let relations: Vec<u32> = tables.iter().map(|table| table.oid).collect();
         adoption::wait_for_writers_then_invalidate_cache(control, &coverage.config.publication, &relations).await?;
     }
-    Ok(!tables.is_empty())
+    Ok(())
 }
 
 /// The lines of `tailpost check` about the publication and the tables.

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use tailpost_core::position::{Checkpoint, GapEvidence, PublicationRevision, SlotIdentity};
+use tailpost_core::position::{GapEvidence, PublicationRevision, SlotIdentity};
 use tailpost_core::row::NameCase;
 use tailpost_core::scope::Scope;
-use tailpost_source::PipelineIdentity;
+use tailpost_source::start::WantedStart;
 use tailpost_table_access::comparison::Moment;
 
 use super::catalog::TableFacts;
@@ -24,20 +24,19 @@ pub(crate) struct SeenCatalog {
 }
 
 impl SeenCatalog {
-    /// Compares the slot `own` with an earlier run, which had the slot `earlier` and saved this checkpoint.
-    pub(crate) fn of_earlier_run(
-        earlier: Option<&SlotIdentity>,
-        checkpoint: Option<&Checkpoint>,
-        own: &SlotIdentity,
-        identity: &PipelineIdentity,
-    ) -> Self {
-        let earlier =
-            earlier.filter(|earlier| earlier.database_id == own.database_id && !identity.is_temporary_reader());
-        let outbox_ids = checkpoint.filter(|_| earlier.is_some()).and_then(|checkpoint| {
-            let reader = checkpoint.reader_identity()?;
-            let is_complete = !reader.outboxes.outbox_ids.is_empty() || checkpoint.compared_outboxes().is_some();
-            (is_complete && !reader.gaps.is_set_by_hand).then(|| reader.outboxes.outbox_ids.clone())
-        });
+    /// Compares the slot `own` with that of the pipeline's earlier run.
+    pub(crate) fn of_earlier_run(wanted: &WantedStart, own: &SlotIdentity) -> Self {
+        let earlier = wanted.earlier_reader().and_then(|earlier| earlier.file.slot.as_ref());
+        let earlier = earlier.filter(|earlier| earlier.database_id == own.database_id);
+        let outbox_ids = wanted
+            .checkpoint
+            .as_ref()
+            .filter(|_| earlier.is_some())
+            .and_then(|checkpoint| {
+                let reader = checkpoint.reader_identity()?;
+                let is_complete = !reader.outboxes.outbox_ids.is_empty() || checkpoint.compared_outboxes().is_some();
+                (is_complete && !reader.gaps.is_set_by_hand).then(|| reader.outboxes.outbox_ids.clone())
+            });
         Self {
             revision: earlier.and_then(|earlier| earlier.revision),
             is_other_publication: earlier.is_some_and(|earlier| earlier.publication != own.publication),

@@ -6,7 +6,8 @@ use tailpost_core::position::ReaderIdentity;
 use tailpost_core::report::{diagnosis, log_failure};
 use tailpost_core::row::NameCase;
 use tailpost_core::scope::Scope;
-use tailpost_source::table_coverage::renamed_outboxes::warn_former_outbox_is_not_published;
+use tailpost_facts::SourceHandle;
+use tailpost_source::start::AcceptedGap;
 
 use crate::connection::control::{ControlConnection, column_value};
 use crate::error::PostgresError;
@@ -122,12 +123,12 @@ impl WatchedOutboxes {
     }
 
     /// Stops watching the tables that the operator was told of. Returns their OIDs.
-    pub(crate) fn stop_watching_reported_tables(&mut self) -> BTreeSet<u32> {
+    pub(crate) fn stop_watching_reported_tables(&mut self, source_handle: &SourceHandle) -> BTreeSet<u32> {
         self.unpublished.clear();
         self.ids.retain(|id| !self.reported.contains_key(id));
         self.reported
             .values()
-            .for_each(|name| warn_former_outbox_is_not_published(name));
+            .for_each(|name| AcceptedGap::FormerOutbox(name.clone()).report(source_handle));
         std::mem::take(&mut self.reported).into_keys().collect()
     }
 

@@ -13,10 +13,11 @@ use tailpost_core::report::{Failure, RecoveryAction, diagnosis};
 use tailpost_facts::SourceHandle;
 use tailpost_source::SourceError;
 use tailpost_source::ownership::waiting_rows::StartPoint;
+use tailpost_source::start::WantedStart;
 use tailpost_state::StateFileKind;
 use tokio::time::{sleep, timeout};
 
-use super::ownership::{SlotAdmission, SlotOwnershipCheck};
+use super::ownership::SlotOwnershipCheck;
 use crate::connection::control::{ControlConnection, SlotFacts};
 use crate::error::PostgresError;
 use crate::publication::readers;
@@ -26,26 +27,32 @@ const ALERT_DELAY: Duration = Duration::from_secs(2);
 const SLOT_QUERY_TIMEOUT: Duration = Duration::from_secs(3);
 
 impl SlotOwnershipCheck<'_> {
-    /// For a pipeline without a checkpoint. `None` unless this is a first start that must decide about the waiting rows.
+    /// Returns `None` unless this is a first start that must decide about the waiting rows.
     pub(crate) async fn find_first_start(
         self,
         slot: Option<&SlotFacts>,
-        admission: &SlotAdmission,
+        wanted: &WantedStart,
     ) -> Result<Option<StartPoint>, PostgresError> {
-        let is_stated = matches!(self.config.start, PostgresStart::Lsn(_));
-        if is_stated || admission.gap.is_some() || !self.identity.leaves_rows_undecided() {
+        let Some(point) = self.point_of_undecided_start(wanted) else {
             return Ok(None);
-        }
+        };
         let is_first = match slot {
-            None => admission.has_run.is_none(),
+            None => wanted.runs.own.is_empty(),
             Some(_) => self.has_first_start_note().await?,
         };
+        Ok(is_first.then_some(point))
+    }
+
+    /// Returns `None` if the checkpoint or the pipeline file decides about the waiting rows.
+    pub(super) fn point_of_undecided_start(self, wanted: &WantedStart) -> Option<StartPoint> {
+        let is_stated = matches!(self.config.start, PostgresStart::Lsn(_));
         let is_latest = self.config.start == PostgresStart::Latest;
-        Ok(is_first.then_some(StartPoint::NewSlot { is_latest }))
+        (wanted.is_first_start && wanted.leaves_rows_undecided && !is_stated)
+            .then_some(StartPoint::NewSlot { is_latest })
     }
 
     async fn has_first_start_note(self) -> Result<bool, PostgresError> {
-        let file = self.identity.state_file(StateFileKind::FirstStart);
+        let file = self.reader.state_file(StateFileKind::FirstStart);
         Ok(file.and_then(|file| file.read()).as_ref() == Some(&self.config.slot)
             || readers::has_first_start_line(self.control, self.config).await?)
     }
@@ -54,13 +61,13 @@ impl SlotOwnershipCheck<'_> {
         if may_alter_publication {
             return readers::set_first_start_line(self.control, self.config, true).await;
         }
-        self.identity
+        self.reader
             .write_state_file_for_later_starts(StateFileKind::FirstStart, &self.config.slot);
         Ok(())
     }
 
     pub(crate) async fn remove_first_start_note(self, may_alter_publication: bool) -> Result<(), PostgresError> {
-        let Some(file) = self.identity.state_file(StateFileKind::FirstStart) else {
+        let Some(file) = self.reader.state_file(StateFileKind::FirstStart) else {
             return Ok(());
         };
         let _ = std::fs::remove_file(file.path);
@@ -73,7 +80,7 @@ impl SlotOwnershipCheck<'_> {
     /// Whether the slot has the name that `init` gives it in the setup of a message outbox.
     pub(crate) fn is_slot_from_setup(self) -> bool {
         !self.config.outbox.prefixes.is_empty()
-            && self.config.slot == PostgresSourceConfig::default_slot_and_publication_name(self.identity.name())
+            && self.config.slot == PostgresSourceConfig::default_slot_and_publication_name(&self.reader.name)
     }
 }
 

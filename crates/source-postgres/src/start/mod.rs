@@ -1,11 +1,11 @@
 //! The checks and decisions before a replication stream starts.
 
 mod decision;
-mod first_start;
+pub(crate) mod first_start;
 pub(crate) mod log_end;
 pub(crate) mod long_wait;
-mod missing_publication;
 pub(crate) mod notice;
+mod opening;
 pub(crate) mod ownership;
 pub(crate) mod same_log_check;
 pub(crate) mod session;

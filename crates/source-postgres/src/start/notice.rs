@@ -1,22 +1,20 @@
 //! Says what a start without a checkpoint cannot vouch for. The log and `tailpost check` use the same words.
 
-use tailpost_config as config;
 use tailpost_core::report::{Diagnosis, diagnosis};
+use tailpost_source::ownership::EarlierRuns;
 
-use super::ownership::SlotAdmission;
-use crate::connection::control::SlotFacts;
+use super::decision::last_known_position;
+use crate::connection::server_choice::ConnectedServer;
 use crate::publication::PublicationCoverage;
 
 /// `None` for a first start that an earlier one would have prevented.
 pub(crate) fn no_checkpoint_notice(
-    config: &config::PostgresSourceConfig,
+    reached: &ConnectedServer,
     coverage: &PublicationCoverage<'_>,
-    admission: &SlotAdmission,
-    slot: Option<&SlotFacts>,
+    runs: &EarlierRuns,
 ) -> Option<Diagnosis> {
-    let name = &config.slot;
-    let publication = &config.publication;
-    let Some(confirmed) = slot.and_then(|slot| slot.confirmed) else {
+    let (name, publication) = (&reached.starter.config.slot, &reached.starter.config.publication);
+    let Some(confirmed) = reached.slot.as_ref().and_then(|slot| slot.confirmed) else {
         return (!coverage.can_record_slot_reader()).then(|| {
             diagnosis!(
                 "this is a first start, because there is no checkpoint and no slot `{name}`: the pipeline reads the \
@@ -25,9 +23,10 @@ pub(crate) fn no_checkpoint_notice(
             )
         });
     };
-    Some(match &admission.has_run {
+    Some(match runs.own.first().map(|trace| &trace.place) {
         Some(place) => {
-            let unknown = admission.reached.filter(|reached| *reached < confirmed).map(|reached| {
+            let last = last_known_position(runs, &reached.starter.server).map(|last| last.position);
+            let unknown = last.filter(|reached| *reached < confirmed).map(|reached| {
                 format!(". If somebody else has moved the slot, the events from {reached} to {confirmed} are missing")
             });
             diagnosis!(

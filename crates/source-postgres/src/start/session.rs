@@ -1,629 +1,232 @@
-//! Opens a replication stream: chooses the server, checks the slot and the publication, and finds the start position.
+//! The steps of one connection to a PostgreSQL server.
+//!
+//! A started stream is the lock, because the server allows one reader per slot. A missing or unusable slot cannot be locked:
+//! the instance that creates the new slot wins, and the others start over.
 
+use std::ops::ControlFlow;
 use std::sync::Arc;
 
-use tailpost_backfill::ExistingRowsDecision;
+use async_trait::async_trait;
+use futures_util::future::BoxFuture;
 use tailpost_clients::postgres::PostgresClientError;
-use tailpost_config as config;
-use tailpost_config::PostgresStart;
-use tailpost_core::position::{History, Landmark, Lsn, PostgresPosition};
-use tailpost_core::report::{Diagnosis, log_failure};
+use tailpost_config::{PostgresSourceConfig, PostgresStart};
+use tailpost_core::position::{Checkpoint, History, Landmark, LogPosition, Lsn, PostgresPosition, SlotIdentity};
+use tailpost_core::report::finding::Finding;
 use tailpost_core::scope::Scope;
-use tailpost_facts::SourceHandle;
-use tailpost_source::backfill_plan::BackfillPlan;
+use tailpost_source::contract::StreamRequest;
+use tailpost_source::error::Remedies;
+use tailpost_source::ownership::EarlierRuns;
+use tailpost_source::ownership::waiting_rows::StartPoint;
 use tailpost_source::select::ChangeSelector;
-use tailpost_source::{LogChannel, PositionOrTraces, RecoveryOverride, SourceError, checkpoint_to_source_position};
-use tailpost_table_access::comparison::Moment;
+use tailpost_source::start::{
+    FirstStartAnswer, LogServer, ReadTerms, ReaderPast, ReaderProfile, StartObstacle, StartPlan, WantedPosition,
+    WantedStart,
+};
+use tailpost_source::{LogChannel, PositionOrTraces, SourceError};
+use tailpost_state::earlier_runs::EarlierRunTrace;
+use tailpost_table_access::comparison::RowComparison;
 
-use super::decision::{catch_up_with_copied_slot, describe_accepted_gap};
-use super::first_start::alert_while_slot_is_missing;
-use super::long_wait::{IdleConnection, StartStep};
-use super::missing_publication::plan_for_missing_publication;
-use super::ownership::{SlotAdmission, SlotOwnershipCheck};
-use super::same_log_check::SameLogCheck;
-use super::setup::{PostgresStartPlan, StartSettings, check_slot_kind, log_identity_marker_at_start, plan_start};
-use super::slot_creation::{copy_slot, create_new_slot};
-use super::{notice, slot_lock};
-use crate::assemble::{DatabaseFacts, EarlierOutboxes, outbox_ids_to_remember};
+use super::decision::{catch_up_with_copied_slot, start_in_slot, traces_on_server};
+use super::ownership::SlotOwnershipCheck;
+use super::setup::{
+    PostgresStartPlan, StartSettings, check_same_server, check_slot_kind, plan_start, slot_failover_advice,
+};
+use super::slot_creation::copy_slot;
+use super::slot_lock;
+use crate::assemble::DatabaseFacts;
 use crate::connection::client::ReplicationClient;
-use crate::connection::control::ControlConnection;
 use crate::connection::server_choice::{ConnectedServer, UsableServerSearch};
 use crate::error::PostgresError;
-use crate::monitor::{horizon, replay_slot};
-use crate::publication::adoption::TableAdopter;
-use crate::publication::age::{check_publication_predates_slot, passes_missing_publication};
+use crate::publication::age::{passes_missing_publication, probe_changes};
 use crate::publication::moments::SeenCatalog;
 use crate::publication::{PublicationCoverage, readers};
+use crate::reading::read_wal;
 use crate::stream::socket::ReplicationSocket;
-use crate::stream::starter::ReplicationStarter;
-use crate::{SlotReader, publication};
 
-/// A started replication stream, with its control connection.
-#[derive(Debug)]
-pub(crate) struct PostgresConnection {
-    pub(crate) control: ControlConnection,
-    pub(crate) link: ReplicationSocket,
-    pub(crate) starter: ReplicationStarter,
-    pub(crate) database: String,
-    /// End of the log when the stream was started.
-    pub(crate) log_end: Lsn,
-    pub(crate) start: StreamStart,
+/// A server, and the pipeline that wants to read its slot.
+pub struct WalServer {
+    pub(crate) config: Arc<PostgresSourceConfig>,
+    pub(crate) reader: Arc<ReaderProfile>,
+    pub(crate) selector: ChangeSelector,
+    pub(crate) reached: ConnectedServer,
+    pub(super) own_slot: SlotIdentity,
+    /// The replication connection, until a stream is started on it.
+    pub(crate) client: Option<ReplicationClient>,
+    /// A stream at the slot's position, which locks the slot against other readers.
+    pub(super) holding: Option<ReplicationSocket>,
+    pub(super) past: ReaderPast,
+    /// The warning that the publication may have missed rows since the last run.
+    pub(super) missed_rows_warning: Option<String>,
+    is_slot_usable: bool,
+    has_loaded_checkpoint: bool,
+    /// Whether this start claims a shared checkpoint, although it cannot lock the slot.
+    claims_without_lock: bool,
+    /// The DSN's other servers; `None` in `tailpost check`, which looks at each server by itself.
+    search: Option<UsableServerSearch>,
 }
 
-/// Where a stream starts, and on which terms.
-#[derive(Debug)]
-pub(crate) struct StreamStart {
+/// The way to begin at the wanted position.
+pub struct SlotStart {
+    pub(crate) plan: PostgresStartPlan,
+    /// The value of `start` that applies. The slot may hold events, so the file's value does not always apply.
+    pub(crate) setting: PostgresStart,
+    pub(super) unpublished_log: Option<UnpublishedLog>,
+}
+
+/// The place of the unread transactions from a time when the publication did not exist.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum UnpublishedLog {
+    /// They come next, so they are a gap.
+    Next,
+    /// The stream sends the events before them, which no flag gives up, and then halts.
+    Later,
+}
+
+/// A started replication stream, with the facts that were gathered while opening it.
+pub struct OpenWal {
+    pub(crate) link: ReplicationSocket,
     pub(crate) position: PostgresPosition,
     pub(crate) history: History,
-    /// The operator's flag, if it has taken effect.
-    pub(crate) recovery: RecoveryOverride,
-    /// A description of the gap in the log that the operator accepted, if any.
-    pub(crate) gap: Option<Diagnosis>,
-    /// The earlier patterns that the pipeline file lacks.
+    /// The end of the log when the stream was started.
+    pub(crate) log_end: Lsn,
     pub(crate) left_out: Scope,
-    /// The changes of the catalog since the last run, and the catalog after them.
-    pub(crate) moments: Vec<Moment>,
     pub(crate) seen: SeenCatalog,
-    /// Whether the stream starts at the slot's position although `start` is `latest`.
-    pub(crate) is_against_start: bool,
+    pub(crate) facts: DatabaseFacts,
+    pub(crate) comparison: RowComparison,
+    pub(crate) overrules_latest: bool,
     /// Whether the stream will halt at a transaction from a time when the publication did not exist.
     pub(crate) is_bound_to_halt: bool,
-    pub(crate) facts: DatabaseFacts,
-    may_alter_publication: bool,
+    pub(crate) may_skip_unusable_events: bool,
+    pub(super) has_first_start_note: bool,
+    pub(super) may_alter_publication: bool,
 }
 
-/// The start's facts about the rows that the tables already have.
-struct RowsAtStart {
-    decision: Option<ExistingRowsDecision>,
-    /// Whether the start must still decide about the waiting rows.
-    is_first_start: bool,
-    /// Whether the checkpoint is in a backfill.
-    are_being_sent: bool,
+/// The patterns of the pipeline's last run.
+pub(crate) fn earlier_patterns(wanted: &WantedStart) -> Option<&Scope> {
+    Some(wanted.earlier_reader()?.last_run_patterns())
 }
 
-/// Starts a stream on the first usable server of the DSN.
-pub(crate) async fn open_wal_stream(
-    source: &SlotReader,
-    selector: &ChangeSelector,
-    log: &mut LogChannel,
-) -> Result<PostgresConnection, SourceError> {
-    let may_lack_slot = !source.identity.is_temporary_reader() && !source.identity.has_checkpoint(log);
-    let source_handle = log.source_handle.clone();
-    let opening = Box::pin(open_on_first_usable_server(source, selector, log));
-    if may_lack_slot {
-        alert_while_slot_is_missing(&source.config, &source_handle, opening).await
-    } else {
-        opening.await
+impl WalServer {
+    pub(crate) async fn connect(
+        config: &Arc<PostgresSourceConfig>,
+        reader: &Arc<ReaderProfile>,
+    ) -> Result<Self, PostgresError> {
+        Self::connect_to_next(UsableServerSearch::new(config)?, reader).await
     }
-}
 
-async fn open_on_first_usable_server(
-    source: &SlotReader,
-    selector: &ChangeSelector,
-    log: &mut LogChannel,
-) -> Result<PostgresConnection, SourceError> {
-    let opening = StreamOpener {
-        source,
-        config: &source.config,
-        selector,
-        source_handle: log.source_handle.clone(),
-        backfill: log.diversion.as_ref().map(|diversion| Arc::clone(diversion.plan())),
-    };
-    let mut choice = UsableServerSearch::new(&source.config)?;
-    loop {
-        let (reached, client) = choice.connect_to_next().await?;
-        match Box::pin(opening.open_on_server(reached, client, log)).await {
-            Err(error) => choice.skip_server(error.into_own()?)?,
-            opened => return opened,
-        }
+    async fn connect_to_next(
+        mut search: UsableServerSearch,
+        reader: &Arc<ReaderProfile>,
+    ) -> Result<Self, PostgresError> {
+        let (reached, client) = search.connect_to_next().await?;
+        Box::pin(Self::new(reached, client, reader, Some(search))).await
     }
-}
 
-/// The settings shared by the attempts to open a stream on each of the DSN's servers.
-struct StreamOpener<'a> {
-    source: &'a SlotReader,
-    config: &'a Arc<config::PostgresSourceConfig>,
-    source_handle: SourceHandle,
-    backfill: Option<Arc<BackfillPlan>>,
-    selector: &'a ChangeSelector,
-}
-
-/// The replication connection, before and after START_REPLICATION.
-enum ReplicationPhase {
-    Asking {
-        client: ReplicationClient,
-        /// Whether the pipeline is known to have a checkpoint.
-        has_checkpoint: bool,
-    },
-    /// A stream started at the slot's position, to lock the slot against other readers.
-    Holding(ReplicationSocket),
-}
-
-impl StreamOpener<'_> {
-    /// Starts a stream on one server. If the start position is not known yet, the slot is locked before the checkpoint
-    /// is read. A missing or unusable slot cannot be locked: the instance that creates the new slot wins, and the
-    /// others start over.
-    async fn open_on_server(
-        &self,
+    pub(crate) async fn new(
         mut reached: ConnectedServer,
-        mut client: ReplicationClient,
-        log: &mut LogChannel,
-    ) -> Result<PostgresConnection, SourceError> {
-        let identity = &self.source.identity;
-        if let Some(original) = self.config.slot_kind.original() {
-            reached.slot = copy_slot(&reached.control, &mut client, original, &self.config.slot).await?;
-        }
-        reached.starter.identity_locks = Some(Arc::new(identity.identity_locks()));
-        let ownership_check = self.slot_ownership_check(&reached);
-        let recovery = self.source.options.recovery;
-        let compare = |saved| async move {
-            ownership_check
-                .check_ownership(Some(&saved), Vec::new(), recovery)
-                .await
-                .map(drop)
-        };
-        identity.check_checkpoint_owner_once(log, compare).await?;
-        let lock_first = !log.is_start_position_known();
-        let has_checkpoint = identity.has_checkpoint(log);
-        let can_be_held = reached.slot.as_ref().is_some_and(|slot| {
-            let kind = check_slot_kind(slot, self.start_settings(&reached, recovery));
-            kind.is_ok() && slot.invalidation_cause().is_none()
-        });
-        if let Some(pid) = reached
-            .slot
-            .as_ref()
-            .and_then(|slot| slot.active_pid)
-            .filter(|_| can_be_held)
-        {
-            return Err(ownership_check.diagnose_busy_slot(pid, has_checkpoint).await.into());
-        }
-        let holds = lock_first && can_be_held && self.is_slot_readable(&reached).await?;
-        let (beginning, replication) = if holds {
-            let mut link = self.start_stream(&reached, client, Lsn::ZERO, has_checkpoint).await?;
-            let beginning = self
-                .await_start_position_with_slot_locked(&mut reached, &mut link, log)
-                .await?;
-            (beginning, ReplicationPhase::Holding(link))
-        } else {
-            (
-                identity.load_start_position(log).await?,
-                ReplicationPhase::Asking { client, has_checkpoint },
-            )
-        };
-        // Read the log's end again: before we locked the slot, another instance may have saved a position beyond the
-        // old end.
-        reached.starter.server.log_end = reached.control.query_log_end().await?;
-        let (link, mut start) = match self
-            .check_ownership_and_start_stream(&reached, replication, beginning, log)
-            .await
-        {
-            Err(error)
-                if matches!(error.own(), Some(PostgresError::SlotAhead { .. }))
-                    && can_be_held
-                    && !reached.in_recovery =>
-            {
-                return Err(error);
+        client: ReplicationClient,
+        reader: &Arc<ReaderProfile>,
+        search: Option<UsableServerSearch>,
+    ) -> Result<Self, PostgresError> {
+        reached.starter.identity_locks = Some(Arc::new(reader.identity_locks.clone()));
+        let (config, control) = (&reached.starter.config, &reached.control);
+        Ok(Self {
+            own_slot: SlotOwnershipCheck {
+                reader,
+                config,
+                control,
             }
-            // The checkpoint was read without a lock on the slot, so another instance may have taken over.
-            Err(error) if lock_first && !holds && log.may_have_stale_checkpoint() && error.fault().may_be_overtaken => {
-                return Err(SourceError::TakenOver(Box::new(error)));
-            }
-            Err(error) if reached.in_recovery => {
-                return Err(error
-                    .into_own::<PostgresError>()?
-                    .into_retryable_if_standby_specific(reached.starter.endpoint.address())
-                    .into());
-            }
-            settled => settled?,
-        };
-        if log.batches.records_horizons {
-            horizon::note_server_in_history(&reached.control, &mut start.history).await?;
-        }
-        Ok(PostgresConnection {
-            log_end: reached.control.query_log_end().await?,
-            control: reached.control,
-            link,
-            starter: reached.starter,
-            database: reached.database,
-            start,
+            .query_slot_identity()
+            .await?,
+            selector: ChangeSelector::for_postgres(config),
+            config: Arc::clone(config),
+            reader: Arc::clone(reader),
+            reached,
+            client: Some(client),
+            holding: None,
+            past: ReaderPast::default(),
+            missed_rows_warning: None,
+            is_slot_usable: false,
+            has_loaded_checkpoint: false,
+            claims_without_lock: false,
+            search,
         })
     }
 
-    /// Whether a stream can start at the slot's own position. The server ends it at a row that is older than the
-    /// publication.
-    async fn is_slot_readable(&self, reached: &ConnectedServer) -> Result<bool, PostgresError> {
-        let config = self.config;
-        let control = &reached.control;
-        let starter = &reached.starter;
-        let connect = Box::pin(ReplicationClient::connect(&config.dsn, &starter.endpoint, &starter.tls));
-        Ok(check_publication_predates_slot(control, connect, config, Lsn::ZERO)
-            .await?
-            .is_none())
-    }
-
-    /// Gets the start position while `link` locks the slot, and then reads the slot again.
-    async fn await_start_position_with_slot_locked(
-        &self,
-        reached: &mut ConnectedServer,
-        link: &mut ReplicationSocket,
-        log: &mut LogChannel,
-    ) -> Result<PositionOrTraces, SourceError> {
-        log.source_handle.set_starting();
-        let identity = &self.source.identity;
-        let slot = &self.config.slot;
-        let timeout = self.source.options.stall_timeout;
-        let beginning = match slot_lock::await_start_position(
-            identity,
-            link,
-            &mut reached.control,
-            self.config,
-            timeout,
-            log,
-        )
-        .await
-        {
-            // The slot's lock is lost, so the checkpoint can no longer be trusted.
-            Err(error @ SourceError::Database(_)) => return Err(SourceError::TakenOver(Box::new(error))),
-            beginning => beginning?,
-        };
-        // Another instance could have advanced the slot before we locked it.
-        reached.slot = reached.control.query_slot(slot).await?;
-        if reached.slot.as_ref().and_then(|slot| slot.active_pid) != Some(link.pid()) {
-            // We lost the slot, for example while this process was paused. Another instance may have changed it since.
-            return Err(SourceError::TakenOver(Box::new(
-                PostgresError::Client(PostgresClientError::Closed).into(),
-            )));
-        }
-        Ok(beginning)
-    }
-
-    async fn check_ownership_and_start_stream(
-        &self,
-        reached: &ConnectedServer,
-        replication: ReplicationPhase,
-        PositionOrTraces { from, traces }: PositionOrTraces,
-        log: &mut LogChannel,
-    ) -> Result<(ReplicationSocket, StreamStart), SourceError> {
-        let ownership_check = self.slot_ownership_check(reached);
-        let admission = ownership_check
-            .check_ownership(from.as_ref(), traces.found, self.source.options.recovery)
-            .await?;
-        let recovery = admission.approved_start.recovery;
-        let is_past_backfill = admission.approved_start.is_past_backfill();
-        let old_rows = self
-            .backfill
-            .as_ref()
-            .map(|plan| ExistingRowsDecision::new(plan, from.as_ref(), recovery, is_past_backfill));
-        let reads_rows = from.as_ref().and_then(|saved| saved.backfill_position()).is_some();
-        let history = from.as_ref().map(|saved| saved.history.clone()).unwrap_or_default();
-        let mut from: Option<PostgresPosition> =
-            checkpoint_to_source_position(from.as_ref(), admission.approved_start.recovery)?;
-        if let Some(from) = &mut from {
-            from.landmark = ownership_check.usable_log_identity_marker(from, &history, reached.slot.as_ref());
-            if let (Some(Landmark::SlotStart { at, .. }), Some(slot)) = (from.landmark, &reached.slot)
-                && slot.confirmed < Some(at)
-                && !self.is_slot_readable(reached).await?
-            {
-                tracing::warn!(
-                    "the slot has gone back to before its publication, so its log up to {at} cannot be compared. That \
-                     is harmless after a restart of the server; after a restore, the events up to there are missing"
-                );
-                from.landmark = Some(Landmark::ChosenStart(at));
-            }
-            if let Some(confirmed) = reached.slot.as_ref().and_then(|slot| slot.confirmed) {
-                catch_up_with_copied_slot(from, &self.config.slot_kind, confirmed, reads_rows);
-            }
-        }
-        let identity = &self.source.identity;
-        let first_start = match from {
-            None => {
-                ownership_check
-                    .find_first_start(reached.slot.as_ref(), &admission)
-                    .await?
-            }
-            Some(_) => None,
-        };
-        // A refusal must come before anything is created.
-        if let (Some(point), None) = (&first_start, &reached.slot) {
-            identity.judge_first_start(point, recovery).await?;
-        }
-        let rows = RowsAtStart {
-            decision: old_rows,
-            is_first_start: first_start.is_some(),
-            are_being_sent: reads_rows,
-        };
-        let (link, start) = self
-            .ensure_slot_and_stream(reached, replication, (from.as_ref(), history), admission, rows)
-            .await?;
-        // The new slot has waited for the open transactions, and lacks their rows.
-        if let Some(point) = &first_start {
-            log.batches.owes_waiting_rows = identity.judge_first_start(point, recovery).await?.is_some();
-            if !log.batches.owes_waiting_rows {
-                ownership_check
-                    .remove_first_start_note(start.may_alter_publication)
-                    .await?;
-            }
-        }
-        Ok((link, start))
-    }
-
-    /// Checks the publication and the slot, creates them if they are missing, and starts the stream unless it already
-    /// runs.
-    async fn ensure_slot_and_stream(
-        &self,
-        reached: &ConnectedServer,
-        mut replication: ReplicationPhase,
-        (from, history): (Option<&PostgresPosition>, History),
-        admission: SlotAdmission,
-        rows: RowsAtStart,
-    ) -> Result<(ReplicationSocket, StreamStart), PostgresError> {
-        let config = self.config;
-        let recovery = admission.approved_start.recovery;
-        let ConnectedServer { starter, slot, .. } = reached;
-        let is_first = from.is_none() && admission.has_run.is_none();
-        let preparing = self.prepare_publication(reached, &mut replication, is_first, &admission, rows.decision);
-        let (coverage, risk) = Box::pin(preparing).await?;
-        let ownership_check = self.slot_ownership_check(reached);
-        let may_alter_publication = coverage.may_alter_publication();
-        if rows.is_first_start {
-            ownership_check.write_first_start_note(may_alter_publication).await?;
-        } else if !rows.are_being_sent {
-            ownership_check.remove_first_start_note(may_alter_publication).await?;
-        }
-        let is_own_new_slot =
-            slot.is_some() && (rows.is_first_start || is_first && ownership_check.is_slot_from_setup());
-        let mut wanted = self.start_settings(reached, recovery);
-        if let (None, Some(slot)) = (from, slot) {
-            let connect = Box::pin(ReplicationClient::connect(&config.dsn, &starter.endpoint, &starter.tls));
-            wanted.start = self
-                .slot_ownership_check(reached)
-                .choose_start_in_slot(slot, &admission, connect)
-                .await?;
-        }
-
-        let mut plan = plan_start(from, &starter.server, slot.as_ref(), wanted)?;
-        // If this connection already holds the slot, the slot is readable and needs no check for a missing publication.
-        let is_bound_to_halt = matches!(replication, ReplicationPhase::Asking { .. })
-            && !config.slot_kind.is_temporary()
-            && !passes_missing_publication(reached.control.version(), self.selector, &history)
-            && Box::pin(plan_for_missing_publication(reached, &mut plan, recovery)).await?;
-        let mut history = from
-            .map(|saved| plan.continue_history(saved, history, recovery))
-            .unwrap_or_default();
-        let creates_slot = matches!(plan, PostgresStartPlan::CreateSlot { .. });
-        let skips_slot = from.is_none() && slot.is_some() && wanted.start == PostgresStart::Latest;
-        let (PostgresStartPlan::Resume { gap, .. } | PostgresStartPlan::CreateSlot { gap, .. }) = &plan;
-        let gap = gap.clone().or_else(|| describe_accepted_gap(&admission, skips_slot));
-        let confirmed = slot.as_ref().and_then(|slot| slot.confirmed);
-        let rereads = confirmed.is_some_and(|confirmed| coverage.has_table_addition_after(confirmed));
-
-        let starting = self.start_as_planned(reached, replication, plan, &coverage, rereads);
-        let (link, position, recognition) = Box::pin(starting).await?;
-        let is_unexplained =
-            from.is_none() && gap.is_none() && !is_own_new_slot && !self.source.identity.is_temporary_reader();
-        let notice = is_unexplained.then(|| notice::no_checkpoint_notice(config, &coverage, &admission, slot.as_ref()));
-        for warning in notice.flatten().into_iter().chain(risk.map(Diagnosis::from)) {
-            log_failure!(warn, warning);
-        }
-        let moments = coverage.moments_since(&admission.seen, admission.selected.as_ref());
-        let seen = coverage.to_seen_catalog(&admission.seen);
-        let has_gap = gap.is_some() || history.compared.as_ref().is_some_and(|compared| compared.has_gap());
-        let applying = self.apply_admission(reached, admission, &coverage, has_gap, &mut history);
-        let (left_out, earlier_outboxes) = Box::pin(applying).await;
-        if let Some(read_by) = history.reader.as_mut().map(Arc::make_mut) {
-            // After a gap, the slot may be another one with the same name.
-            let created = &mut read_by.retention.created_slots;
-            created.main = creates_slot || is_own_new_slot || (created.main && gap.is_none());
-        }
-        self.register_as_slot_reader(reached, &coverage, &history).await;
-        self.ensure_replay_slot(reached, &mut history, is_first).await;
-        if from.is_none() {
-            self.source.report.note_first_start();
-        }
-        self.source
-            .report
-            .report_coverage_changes(&self.source_handle, coverage.table_and_publication_findings());
-        let start = StreamStart {
-            position,
-            history,
-            recovery,
-            gap,
-            left_out,
-            moments,
-            seen,
-            may_alter_publication,
-            is_bound_to_halt,
-            is_against_start: config.start == PostgresStart::Latest && wanted.start != PostgresStart::Latest,
-            facts: DatabaseFacts {
-                encoding: starter.encoding,
-                publication: config.publication.clone(),
-                tables: coverage.known_tables(),
-                earlier_outboxes,
-                rereads: rereads || recognition.is_some(),
-                recognition,
-            },
-        };
-        Ok((link, start))
-    }
-
-    /// Creates or completes the publication. Also returns a warning if the publication may have missed rows.
-    async fn prepare_publication<'w>(
-        &'w self,
-        reached: &'w ConnectedServer,
-        replication: &mut ReplicationPhase,
-        is_first: bool,
-        admission: &SlotAdmission,
-        old_rows: Option<ExistingRowsDecision>,
-    ) -> Result<(PublicationCoverage<'w>, Option<String>), PostgresError> {
-        let control = &reached.control;
-        let again = self.source.options.again;
-        let ensuring = Box::pin(publication::ensure_publication(
-            control,
-            self.config,
-            self.selector,
-            (is_first, admission.approved_start.recovery),
-            again,
-        ));
-        let mut coverage = self
-            .run_publication_change_report_if_slow(ensuring, replication)
-            .await?;
-        // A refill sends the rows that the publication may have left out.
-        let before = admission
-            .seen
-            .revision
-            .filter(|_| !admission.approved_start.recovery.is_refill());
-        let risk = coverage.missed_rows_warning(before, admission.selected.as_ref());
-        if let Some(old_rows) = old_rows {
-            let adding = publication::add_tables_needing_no_copy(control, &coverage, &old_rows);
-            if Box::pin(self.run_publication_change_report_if_slow(adding, replication)).await? {
-                coverage = PublicationCoverage::read(control, self.config, self.selector).await?;
-            }
-        }
-        Ok((coverage, risk))
-    }
-
-    /// `rereads` says whether the stream must begin at the slot's position, even if the plan's position is later.
-    async fn start_as_planned(
-        &self,
-        reached: &ConnectedServer,
-        replication: ReplicationPhase,
-        plan: PostgresStartPlan,
-        coverage: &PublicationCoverage<'_>,
-        rereads: bool,
-    ) -> Result<(ReplicationSocket, PostgresPosition, Option<SameLogCheck>), PostgresError> {
-        let position = match plan {
-            PostgresStartPlan::Resume { position, .. } => position,
-            PostgresStartPlan::CreateSlot { drop_first, from, .. } => {
-                let (link, position) = self.start_in_new_slot(reached, replication, drop_first, from).await?;
-                return Ok((link, position, None));
-            }
-        };
-        if self.source.options.once && coverage.has_tables_to_add() {
-            self.add_new_tables_to_publication(&reached.starter).await?;
-        }
-        let confirmed = reached.slot.as_ref().and_then(|slot| slot.confirmed);
-        let recognition = SameLogCheck::new(&position, confirmed.unwrap_or_default());
-        let link = match replication {
-            ReplicationPhase::Holding(link) => link,
-            ReplicationPhase::Asking { client, has_checkpoint } => {
-                let start = recognition
-                    .as_ref()
-                    .map_or(position.base, SameLogCheck::required_stream_start_lsn);
-                let start = if rereads { Lsn::ZERO } else { start };
-                self.start_stream(reached, client, start, has_checkpoint).await?
-            }
-        };
-        Ok((link, position, recognition))
-    }
-
-    /// Puts the terms of the start into effect, and into `history`. Returns the patterns and the outboxes of earlier runs
-    /// that the stream must watch.
-    async fn apply_admission(
-        &self,
-        reached: &ConnectedServer,
-        admission: SlotAdmission,
-        coverage: &PublicationCoverage<'_>,
-        has_gap: bool,
-        history: &mut History,
-    ) -> (Scope, EarlierOutboxes) {
-        let identity = &self.source.identity;
-        let approved_start = admission.approved_start.with_publication_revision(coverage.revision());
-        identity.apply_delete_unpublished_setting_if_new(&approved_start).await;
-        let outbox_ids = coverage.outbox_table_oids();
-        let mut watched = admission.outboxes;
-        let given_up = approved_start
-            .accept_gap_applies_to_former_outboxes(has_gap)
-            .then(|| watched.stop_watching_reported_tables());
-        if !identity.is_temporary_reader() {
-            watched.warn_of_unpublished_tables();
-        }
-        let earlier_outboxes =
-            EarlierOutboxes::new(&watched.ids, &outbox_ids, reached.starter.server.log_end, given_up);
-        let (read_by, left_out) = approved_start.into_reader_and_excluded_scope(identity, has_gap, &self.source_handle);
-        history.reader = read_by;
-        if let Some(read_by) = history.reader.as_mut().map(Arc::make_mut) {
-            read_by.outboxes.outbox_ids = outbox_ids_to_remember(&watched.ids, &outbox_ids);
-            read_by.outboxes.renamed_outboxes = watched.renamed;
-        }
-        (left_out, earlier_outboxes)
-    }
-
-    async fn ensure_replay_slot(&self, reached: &ConnectedServer, history: &mut History, is_first: bool) {
-        if replay_slot::create_replay_slot_if_needed(&reached.control, self.config).await {
-            if let Some(read_by) = history.reader.as_mut().map(Arc::make_mut) {
-                read_by.retention.created_slots.replay = true;
-            }
-            if !is_first {
-                self.source_handle.record_replay_slot_created();
-            }
+    pub(crate) fn ownership(&self) -> SlotOwnershipCheck<'_> {
+        SlotOwnershipCheck {
+            reader: &self.reader,
+            config: &self.config,
+            control: &self.reached.control,
         }
     }
 
-    /// Runs statements that lock tables, and reports it if they have to wait.
-    async fn run_publication_change_report_if_slow<T>(
-        &self,
-        change: impl Future<Output = T>,
-        replication: &mut ReplicationPhase,
-    ) -> T {
-        let idle = match replication {
-            ReplicationPhase::Asking { client, .. } => IdleConnection::Replication(client),
-            ReplicationPhase::Holding(_) => IdleConnection::None,
-        };
-        StartStep::Publication
-            .run_and_report_if_slow(change, idle, &self.source_handle)
-            .await
+    /// The settings for an ordinary start.
+    pub(crate) fn settings(&self) -> StartSettings<'_> {
+        StartSettings {
+            slot: &self.config.slot,
+            database: &self.reached.database,
+            create: self.config.create || self.config.slot_kind.is_temporary(),
+            start: self.config.start,
+            position: WantedPosition::Next,
+            is_recovery: false,
+            is_refused: false,
+            how_to_keep_slots: slot_failover_advice(self.reached.control.version()),
+        }
     }
 
-    /// Creates the slot, after dropping an unusable one if `drop_first` is set. Events before `from` are skipped.
-    async fn start_in_new_slot(
-        &self,
-        reached: &ConnectedServer,
-        replication: ReplicationPhase,
-        drop_first: bool,
-        from: Lsn,
-    ) -> Result<(ReplicationSocket, PostgresPosition), PostgresError> {
-        let config = self.config;
-        let control = &reached.control;
-        let starter = &reached.starter;
-        let mut client = match replication {
-            ReplicationPhase::Asking { client, .. } => client,
-            // The slot became unusable while we held it.
-            ReplicationPhase::Holding(link) => {
-                link.close().await;
-                ReplicationClient::connect(&config.dsn, &starter.endpoint, &starter.tls).await?
-            }
-        };
-        if drop_first {
-            control.drop_slot_if_unusable(&config.slot).await?;
+    pub(crate) fn active_pid(&self) -> Option<i32> {
+        self.reached.slot.as_ref()?.active_pid
+    }
+
+    pub(crate) fn confirmed(&self) -> Option<Lsn> {
+        self.reached.slot.as_ref()?.confirmed
+    }
+
+    /// Whether the stream starts at the slot's position although `start` is `latest`.
+    pub(crate) fn overrules_latest(&self, start: &SlotStart) -> bool {
+        self.config.start == PostgresStart::Latest && start.setting != PostgresStart::Latest
+    }
+
+    pub(crate) fn seen_catalog(&self, wanted: &WantedStart) -> SeenCatalog {
+        if self.reader.is_temporary() {
+            return SeenCatalog::default();
         }
-        let made = create_new_slot(control, &mut client, config, &self.source_handle).await?;
-        let base = made.max(from);
-        let position = PostgresPosition {
-            // A new slot has no earlier transaction.
-            landmark: Some(log_identity_marker_at_start(base, made, 0)),
-            ..PostgresPosition::at_lsn(starter.server.system_identifier, starter.server.timeline, base)
+        SeenCatalog::of_earlier_run(wanted, &self.own_slot)
+    }
+
+    pub(crate) async fn read_coverage(&self) -> Result<PublicationCoverage<'_>, PostgresError> {
+        PublicationCoverage::read(&self.reached.control, &self.config, &self.selector).await
+    }
+
+    /// Whether an unfinished first start or the setup of `init` has created the slot for this pipeline.
+    pub(crate) async fn is_own_new_slot(&self, wanted: &WantedStart) -> Result<bool, PostgresError> {
+        let Some(slot) = &self.reached.slot else {
+            return Ok(false);
         };
-        tracing::info!(slot = config.slot, position = %position, "replication slot created");
-        Ok((self.start_stream(reached, client, base, false).await?, position))
+        Ok(wanted.has_no_past() && self.ownership().is_slot_from_setup()
+            || self.ownership().find_first_start(Some(slot), wanted).await?.is_some())
+    }
+
+    /// Returns a replication connection without a stream. A stream that holds the slot ends first.
+    pub(crate) async fn take_client(&mut self) -> Result<ReplicationClient, PostgresError> {
+        if let Some(link) = self.holding.take() {
+            link.close().await;
+        }
+        match self.client.take() {
+            Some(client) => Ok(client),
+            None => self.reached.starter.connect().await,
+        }
     }
 
     /// Starts the stream. If another process has taken the slot meanwhile, the error says who that is.
-    async fn start_stream(
-        &self,
-        reached: &ConnectedServer,
-        client: ReplicationClient,
-        from: Lsn,
-        has_checkpoint: bool,
-    ) -> Result<ReplicationSocket, PostgresError> {
-        match reached.starter.start_stream(client, from, None).await {
+    pub(super) async fn start_stream(&mut self, from: Lsn) -> Result<ReplicationSocket, PostgresError> {
+        let client = self.take_client().await?;
+        match self.reached.starter.start_stream(client, from, None).await {
             Err(error) if error.is_slot_in_use() => {
-                let slot = reached.control.query_slot(&self.config.slot).await?;
+                let slot = self.reached.control.query_slot(&self.config.slot).await?;
                 Err(match slot.and_then(|slot| slot.active_pid) {
-                    Some(pid) => {
-                        self.slot_ownership_check(reached)
-                            .diagnose_busy_slot(pid, has_checkpoint)
-                            .await
-                    }
+                    Some(pid) => self.ownership().diagnose_busy_slot(pid, self.past).await,
                     None => error,
                 })
             }
@@ -631,57 +234,310 @@ impl StreamOpener<'_> {
         }
     }
 
-    /// Names this pipeline as the slot's reader. A failure does not stop the pipeline.
-    async fn register_as_slot_reader(
-        &self,
-        reached: &ConnectedServer,
-        coverage: &PublicationCoverage<'_>,
-        history: &History,
-    ) {
-        let control = &reached.control;
-        let name = self.source.identity.name();
-        if let Some(read_by) = history.reader.as_ref().filter(|_| coverage.may_alter_publication())
-            && let Err(error) =
-                readers::record_slot_reader(control, name, reached.starter.server.system_identifier, read_by).await
+    /// Whether a stream can start at the slot's own position. The server ends it at a row that is older than the publication.
+    async fn is_slot_readable(&self) -> Result<bool, PostgresError> {
+        Ok(self.reached.find_rows_before_publication(Lsn::ZERO).await?.is_none())
+    }
+
+    /// Fits the saved position and its landmark to the slot.
+    async fn fit_to_slot(&self, saved: &mut PostgresPosition, checkpoint: &Checkpoint) -> Result<(), PostgresError> {
+        // Another publication may have other transactions, so a change of the publication ends the landmark, unless it is
+        // needed now: a slot that is behind the position may be a restored one.
+        let is_behind = |place| self.reached.slot.is_some() && self.confirmed() < Some(place);
+        let earlier = checkpoint
+            .reader_identity()
+            .and_then(|reader| reader.file.slot.as_ref());
+        let is_usable =
+            earlier.is_some_and(|slot| slot.publication == self.config.publication || is_behind(saved.base));
+        saved.landmark = saved.landmark.filter(|_| is_usable && !self.reader.is_temporary());
+        if let Some(Landmark::SlotStart { at, .. }) = saved.landmark
+            && self.search.is_some()
+            && is_behind(at)
+            && !self.is_slot_readable().await?
         {
-            log_failure!(
-                warn,
-                error = error,
-                "the server does not show which pipeline reads the slot"
+            tracing::warn!(
+                "the slot has gone back to before its publication, so its log up to {at} cannot be compared. That is \
+                 harmless after a restart of the server; after a restore, the events up to there are missing"
             );
+            saved.landmark = Some(Landmark::ChosenStart(at));
+        }
+        if let Some(confirmed) = self.confirmed() {
+            let reads_rows = checkpoint.backfill_position().is_some();
+            catch_up_with_copied_slot(saved, &self.config.slot_kind, confirmed, reads_rows);
+        }
+        Ok(())
+    }
+
+    /// Where a pipeline without a checkpoint begins in an existing slot.
+    async fn choose_start_in_slot(&self, wanted: &WantedStart) -> Result<PostgresStart, PostgresError> {
+        match start_in_slot(self.config.start, self.confirmed(), wanted) {
+            Some(start) => Ok(start),
+            None if self.is_slot_readable().await? => Ok(PostgresStart::Earliest),
+            None => Err(PostgresError::LatestSkipsSlot {
+                slot: self.config.slot.clone(),
+                end: self.reached.starter.server.log_end,
+            }),
         }
     }
 
-    fn slot_ownership_check<'w>(&'w self, reached: &'w ConnectedServer) -> SlotOwnershipCheck<'w> {
-        SlotOwnershipCheck {
-            identity: &self.source.identity,
-            config: self.config,
-            control: &reached.control,
-            server: &reached.starter.server,
+    /// Looks after `from` for transactions that lack the publication, and adds their gap to `gaps` if they come next.
+    async fn find_unpublished_log(
+        &self,
+        from: Lsn,
+        wanted: &WantedStart,
+        gaps: &mut Vec<SourceError>,
+    ) -> Result<Option<UnpublishedLog>, PostgresError> {
+        let history = wanted.checkpoint.as_ref().map(|saved| saved.history.clone());
+        // A held slot is readable, and `tailpost check` has its own line about such transactions.
+        if self.holding.is_some()
+            || self.search.is_none()
+            || self.config.slot_kind.is_temporary()
+            || passes_missing_publication(
+                self.reached.control.version(),
+                &self.selector,
+                &history.unwrap_or_default(),
+            )
+            || self.reached.find_rows_before_publication(from).await?.is_none()
+        {
+            return Ok(None);
         }
-    }
-
-    fn start_settings<'w>(&'w self, reached: &'w ConnectedServer, recovery: RecoveryOverride) -> StartSettings<'w> {
-        StartSettings {
-            recovery,
-            refused: self.source.refused.as_deref(),
-            ..self.slot_ownership_check(reached).start_settings(&reached.database)
-        }
-    }
-
-    /// Adds new tables to the publication before the log's end is read, so that `--once` publishes their rows.
-    async fn add_new_tables_to_publication(&self, starter: &ReplicationStarter) -> Result<(), PostgresError> {
-        let adopter = TableAdopter {
-            starter,
-            selector: self.selector,
-            report: &self.source.report,
-            source_handle: &self.source_handle,
+        let mut client = self.reached.starter.connect().await?;
+        let Some(gap) = probe_changes(&mut client, &self.config, from, 1).await? else {
+            return Ok(Some(UnpublishedLog::Later));
         };
-        let report_obstacles = |obstacles: Vec<Diagnosis>| {
-            obstacles
-                .into_iter()
-                .for_each(|text| self.source.report.report_missed_events(&self.source_handle, text));
+        gaps.push(gap.into());
+        Ok(Some(UnpublishedLog::Next))
+    }
+}
+
+#[async_trait]
+impl LogServer for WalServer {
+    type Position = PostgresPosition;
+    type Start = SlotStart;
+    type Stream = OpenWal;
+
+    fn slot(&self) -> Option<&SlotIdentity> {
+        Some(&self.own_slot)
+    }
+
+    async fn recognise(&mut self, saved: &PostgresPosition) -> Result<Option<StartObstacle>, SourceError> {
+        let error = check_same_server(saved, &self.reached.starter.server).err();
+        Ok(error.map(|error| StartObstacle::Foreign(error.into())))
+    }
+
+    /// The stream is started early only if the checkpoint must still be claimed. Otherwise it is enough that the slot is idle.
+    async fn lock(&mut self, past: ReaderPast, log: &LogChannel) -> Result<(), SourceError> {
+        if let Some((original, client)) = self.config.slot_kind.original().zip(self.client.as_mut()) {
+            self.reached.slot = copy_slot(&self.reached.control, client, original, &self.config.slot).await?;
+        }
+        self.past = past;
+        self.is_slot_usable = (self.reached.slot.as_ref())
+            .is_some_and(|slot| check_slot_kind(slot, self.settings()).is_ok() && slot.invalidation_cause().is_none());
+        if let Some(pid) = self.active_pid().filter(|_| self.is_slot_usable) {
+            return Err(self.ownership().diagnose_busy_slot(pid, past).await.into());
+        }
+        if log.is_start_position_known() {
+            return Ok(());
+        }
+        if self.is_slot_usable && self.is_slot_readable().await? {
+            self.holding = Some(self.start_stream(Lsn::ZERO).await?);
+        }
+        self.claims_without_lock = self.holding.is_none();
+        Ok(())
+    }
+
+    async fn await_checkpoint(
+        &mut self,
+        loading: BoxFuture<'_, Result<PositionOrTraces, SourceError>>,
+        request: &StreamRequest,
+    ) -> Result<PositionOrTraces, SourceError> {
+        let control = &mut self.reached.control;
+        let loaded = match &mut self.holding {
+            None => loading.await?,
+            Some(link) => {
+                let loaded =
+                    match slot_lock::await_start_position(loading, link, control, &self.config, request.stall_timeout)
+                        .await
+                    {
+                        // The slot's lock is lost, so the checkpoint can no longer be trusted.
+                        Err(error @ SourceError::Database(_)) => return Err(SourceError::TakenOver(Box::new(error))),
+                        loaded => loaded?,
+                    };
+                // Another instance could have advanced the slot before we locked it.
+                self.reached.slot = control.query_slot(&self.config.slot).await?;
+                if self.reached.slot.as_ref().and_then(|slot| slot.active_pid) != Some(link.pid()) {
+                    // We lost the slot, for example while this process was paused. Another instance may have changed it since.
+                    let closed = PostgresError::Client(PostgresClientError::Closed);
+                    return Err(SourceError::TakenOver(Box::new(closed.into())));
+                }
+                loaded
+            }
         };
-        Box::pin(adopter.run(report_obstacles)).await
+        // Before we locked the slot, another instance may have saved a position beyond the old end of the log.
+        self.reached.starter.server.log_end = control.query_log_end().await?;
+        self.has_loaded_checkpoint = true;
+        Ok(loaded)
+    }
+
+    async fn query_traces(&mut self) -> Result<Vec<EarlierRunTrace>, SourceError> {
+        let readers = readers::query_slot_readers(&self.reached.control).await?;
+        Ok(traces_on_server(
+            &readers,
+            &self.reader.name,
+            &self.reached.starter.server,
+        ))
+    }
+
+    async fn compare_traces(&mut self, runs: &mut EarlierRuns) -> Result<Option<StartObstacle>, SourceError> {
+        let server = &self.reached.starter.server;
+        runs.keep_traces_of_log(&self.reader, |saved| {
+            matches!(saved.log_position(), LogPosition::Postgres(saved) if check_same_server(saved, server).is_ok())
+        });
+        let slots = self.ownership().query_slot_evidence(runs).await?;
+        Ok(slots.find_obstacle(runs, &self.reader.name, &self.config.slot, server))
+    }
+
+    fn new_slot_point(&self, wanted: &WantedStart) -> Option<StartPoint> {
+        let point = self.ownership().point_of_undecided_start(wanted);
+        point.filter(|_| self.reached.slot.is_none() && wanted.has_no_past())
+    }
+
+    async fn prepare(&mut self, wanted: &WantedStart, request: &StreamRequest) -> Result<(), SourceError> {
+        if let Some(saved) = wanted.saved_position().filter(|_| !wanted.position.follows_refill()) {
+            check_same_server(&saved, &self.reached.starter.server)?;
+        }
+        let earlier = wanted.earlier_reader().and_then(|earlier| earlier.file.slot.as_ref());
+        if let Some(earlier) =
+            earlier.filter(|slot| wanted.position == WantedPosition::Afresh && slot.name != self.config.slot)
+        {
+            self.ownership().warn_of_abandoned_slot(earlier).await?;
+        }
+        Ok(Box::pin(self.prepare_publication(wanted, request)).await?)
+    }
+
+    async fn check_wanted(
+        &mut self,
+        wanted: &WantedStart,
+        findings: &mut Vec<Finding>,
+    ) -> Result<ControlFlow<()>, SourceError> {
+        Ok(self.check_past(wanted, findings).await?)
+    }
+
+    async fn inspect(
+        &mut self,
+        wanted: &WantedStart,
+        gaps: &mut Vec<SourceError>,
+    ) -> Result<(SlotStart, History), SourceError> {
+        let mut saved = wanted.kept_checkpoint().zip(wanted.saved_position());
+        if let Some((checkpoint, position)) = &mut saved {
+            self.fit_to_slot(position, checkpoint).await?;
+        }
+        let mut settings = self.settings();
+        (settings.position, settings.is_recovery) = (wanted.position, wanted.is_recovery());
+        settings.is_refused = wanted.is_refused;
+        let (server, slot) = (&self.reached.starter.server, self.reached.slot.as_ref());
+        let takes_slot_over = wanted.checkpoint.is_none() && slot.is_some() && !self.reader.is_temporary();
+        if takes_slot_over {
+            settings.start = self.choose_start_in_slot(wanted).await?;
+        }
+        let plan = plan_start(
+            saved.as_ref().map(|(_, position)| position),
+            server,
+            slot,
+            settings,
+            gaps,
+        )?;
+        let mut unpublished_log = None;
+        if let PostgresStartPlan::Resume(position) = &plan {
+            if takes_slot_over && wanted.is_first_start && settings.start == PostgresStart::Latest {
+                let cause = "`start: latest` skips the events that the slot holds".to_owned();
+                let remedies = Remedies::default();
+                gaps.push(SourceError::Refused { cause, remedies });
+            }
+            unpublished_log = Box::pin(self.find_unpublished_log(position.base, wanted, gaps)).await?;
+        }
+        let history = saved.map(|(checkpoint, position)| plan.continue_history(&position, checkpoint.history.clone()));
+        let start = SlotStart {
+            plan,
+            setting: settings.start,
+            unpublished_log,
+        };
+        Ok((start, history.unwrap_or_default()))
+    }
+
+    async fn open(
+        &mut self,
+        start: &SlotStart,
+        plan: &StartPlan,
+        request: &StreamRequest,
+        log: &mut LogChannel,
+    ) -> Result<(OpenWal, Checkpoint), SourceError> {
+        Ok(Box::pin(self.open_stream(start, plan, request, log)).await?)
+    }
+
+    async fn check_stream(
+        &mut self,
+        start: &SlotStart,
+        plan: &StartPlan,
+        findings: &mut Vec<Finding>,
+    ) -> Result<(), SourceError> {
+        Ok(Box::pin(self.check_copy_of_slot(start, &plan.wanted, findings)).await?)
+    }
+
+    async fn describe_first_start(
+        &mut self,
+        _start: &SlotStart,
+        wanted: &WantedStart,
+    ) -> Result<FirstStartAnswer, SourceError> {
+        // `tailpost check` leaves the decision to an instance that is reading the slot.
+        if self.search.is_none() && self.active_pid().is_some() {
+            return Ok(FirstStartAnswer::default());
+        }
+        let point = self
+            .ownership()
+            .find_first_start(self.reached.slot.as_ref(), wanted)
+            .await?;
+        Ok(FirstStartAnswer { point, notice: None })
+    }
+
+    async fn announce_start(&mut self, open: &mut OpenWal, owes_rows: bool) -> Result<(), SourceError> {
+        if open.has_first_start_note && !owes_rows {
+            self.ownership()
+                .remove_first_start_note(open.may_alter_publication)
+                .await?;
+        }
+        Ok(())
+    }
+
+    async fn fall_back(mut self, error: SourceError, log: &LogChannel) -> Result<Self, SourceError> {
+        let in_recovery = self.reached.in_recovery;
+        let is_certain =
+            matches!(error.own(), Some(PostgresError::SlotAhead { .. })) && self.is_slot_usable && !in_recovery;
+        // The checkpoint was read without a lock on the slot, so another instance may have taken over.
+        if self.claims_without_lock && log.may_have_stale_checkpoint() && error.fault().may_be_overtaken && !is_certain
+        {
+            return Err(SourceError::TakenOver(Box::new(error)));
+        }
+        let mut error = error.into_own::<PostgresError>()?;
+        if in_recovery && self.has_loaded_checkpoint {
+            error = error.into_retryable_if_standby_specific(self.reached.starter.endpoint.address());
+        }
+        let (search, reader) = (self.search.take(), Arc::clone(&self.reader));
+        drop(self);
+        let Some(mut search) = search else {
+            return Err(error.into());
+        };
+        search.skip_server(error)?;
+        Ok(Self::connect_to_next(search, &reader).await?)
+    }
+
+    async fn read(
+        self,
+        open: OpenWal,
+        terms: ReadTerms,
+        request: &StreamRequest,
+        log: &mut LogChannel,
+    ) -> Result<(), SourceError> {
+        Box::pin(read_wal(self, open, terms, request, log)).await
     }
 }

@@ -6,10 +6,11 @@
 
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use tailpost_clients::postgres::PostgresClientError;
 use tailpost_config::PostgresSourceConfig;
 use tailpost_core::position::Lsn;
-use tailpost_source::{LogChannel, PipelineIdentity, PositionOrTraces, SourceError};
+use tailpost_source::{PositionOrTraces, SourceError};
 use tokio::time::{Instant, MissedTickBehavior, interval};
 use tokio_postgres::error::SqlState;
 
@@ -20,29 +21,26 @@ use crate::stream::socket::{ReplicationSocket, STATUS_INTERVAL};
 /// How long the stream may stay unread while the slot is about to be lost.
 const ENDANGERED_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Gets the start position, and keeps the slot locked while waiting for it.
+/// Awaits the start position that is `loading`, and keeps the slot locked while waiting for it.
 ///
 /// # Errors
 /// The connection, and with it the lock, is lost. Or the wait is too long: an unread stream blocks the server's
 /// checkpointer when the server must invalidate the slot.
 pub(crate) async fn await_start_position(
-    identity: &PipelineIdentity,
+    mut loading: BoxFuture<'_, Result<PositionOrTraces, SourceError>>,
     link: &mut ReplicationSocket,
     control: &mut ControlConnection,
     config: &PostgresSourceConfig,
     stall_timeout: Duration,
-    log: &mut LogChannel,
 ) -> Result<PositionOrTraces, SourceError> {
     let since = Instant::now();
     let mut timer = interval(STATUS_INTERVAL);
     timer.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let slot = config.slot.as_str();
-    let beginning = identity.load_start_position(log);
-    tokio::pin!(beginning);
     loop {
         tokio::select! {
             biased; // the answer ends the wait; a status is written whole, never cancelled
-            from = &mut beginning => return from,
+            from = &mut loading => return from,
             ended = control.wait_until_closed() => {
                 let code = ended.as_ref().and_then(tokio_postgres::Error::code);
                 return Err(match code {

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::BytesMut;
+use futures_util::future::BoxFuture;
 use rustls::ClientConfig;
 use tailpost_clients::postgres::PostgresClientError;
 use tailpost_clients::postgres::endpoint::PostgresEndpoint;
@@ -40,9 +41,13 @@ pub(crate) struct ReplicationStarter {
 }
 
 impl ReplicationStarter {
+    pub(crate) fn connect(&self) -> BoxFuture<'_, Result<ReplicationClient, PostgresError>> {
+        Box::pin(ReplicationClient::connect(&self.config.dsn, &self.endpoint, &self.tls))
+    }
+
     /// Opens another replication connection. Returns `None` if the address now leads to another server or timeline.
     pub(crate) async fn connect_if_same_server(&self) -> Result<Option<ReplicationClient>, PostgresError> {
-        let mut client = ReplicationClient::connect(&self.config.dsn, &self.endpoint, &self.tls).await?;
+        let mut client = self.connect().await?;
         let found = identify_system(&mut client).await?;
         let is_same =
             (found.system_identifier, found.timeline) == (self.server.system_identifier, self.server.timeline);

@@ -72,7 +72,6 @@ fn start(room: usize) -> Peer {
         claim: tailpost_source::StartPositionSource::Known { shared: false },
         stop: stop.clone(),
         source_handle: SourceHandle::new(std::sync::Arc::clone(&handles)),
-        diversion: None,
     };
     // Clears each offered position, as the monitor does on a server without synchronous standbys.
     let (state, mut offers) = watch::channel(StreamState::default());

@@ -1,7 +1,6 @@
 //! The way of a source's batches to the relay.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use tailpost_config::OutboxFields;
 use tailpost_core::batch::LogBatch;
@@ -46,10 +45,6 @@ pub struct BatchSender {
     /// Cancelled at the first batch with an event that the pipeline file no longer selects. From then on, no batch is
     /// handed over.
     pub left_out: CancellationToken,
-    /// Whether a first start must send the rows that wait in the outboxes.
-    pub owes_waiting_rows: bool,
-    /// Whether the batches go to a backfill instead of the relay.
-    pub is_diverted: bool,
 }
 
 impl BatchSender {
@@ -71,8 +66,6 @@ impl BatchSender {
             records_horizons: false,
             horizons: None,
             left_out: CancellationToken::new(),
-            owes_waiting_rows: false,
-            is_diverted: false,
         }
     }
 
@@ -86,12 +79,6 @@ impl BatchSender {
     pub fn with_shared_read_ahead(mut self, read_ahead: ReadAhead) -> Self {
         self.share = ReadAheadShare::from_read_ahead(read_ahead);
         self
-    }
-
-    /// How long the stream may wait for room. A backfill may leave its stream waiting while it prepares, and watches the
-    /// sink itself.
-    pub fn room_timeout(&self, stall_timeout: Duration) -> Duration {
-        if self.is_diverted { Duration::MAX } else { stall_timeout }
     }
 
     /// The size of a read and of a batch during a backlog, in bytes.
@@ -166,7 +153,7 @@ impl BatchSender {
         }
     }
 
-    /// Reports why no batch comes. This does nothing for a diverted stream, which proves nothing about the backfill.
+    /// Reports why no batch comes. This does nothing for the stream beside a backfill, which proves nothing about the backfill.
     pub fn record_evidence(&self, evidence: SourceEvidence) {
         if let Some(source_handle) = &self.source_handle {
             source_handle.record_evidence(evidence);

@@ -9,7 +9,6 @@ pub mod read_rows;
 pub mod receipts;
 pub mod run_history;
 
-use std::fmt::Debug;
 use std::mem;
 use std::sync::Arc;
 
@@ -18,8 +17,8 @@ use tailpost_facts::SourceHandle;
 use tokio::sync::{Notify, watch};
 use tokio_util::sync::CancellationToken;
 
-use crate::backfill_plan::BackfillPlan;
-use crate::{BatchSender, RecoveryOverride, SourceError};
+use crate::start::StartPlan;
+use crate::{BatchSender, SourceError};
 
 /// The channels between a source and the rest of its pipeline. They outlive a database connection.
 #[derive(Debug)]
@@ -32,8 +31,6 @@ pub struct LogChannel {
     pub claim: StartPositionSource,
     /// The source reports its status to operators here.
     pub source_handle: SourceHandle,
-    /// Set before a connection whose batches may have to go to a backfill.
-    pub diversion: Option<Box<dyn BackfillRedirect>>,
 }
 
 impl LogChannel {
@@ -62,25 +59,19 @@ impl LogChannel {
         Ok(self.batches.last.clone())
     }
 
-    /// Called by a source before its first batch, with the position at which its stream starts. Returns true if the
-    /// batches now go to a backfill, which ends the stream itself. `recovery` is the operator's flag, if it has taken effect.
-    pub fn begin_stream_or_divert_to_backfill(&mut self, start: &Checkpoint, recovery: RecoveryOverride) -> bool {
+    /// Prepares the channel for a stream that begins at `start`.
+    pub fn begin_stream(&mut self, start: &Checkpoint, plan: &StartPlan) {
         self.batches.set_start_position(start);
         // A later refill must not take the rows that the operator gives up for rows of its own gap.
-        if matches!(recovery, RecoveryOverride::AcceptGap | RecoveryOverride::FromSlot) {
+        if plan.flag.gives_up_events() {
             self.batches.restart_horizons_after_gap(None, HighestKeys::default());
         }
-        self.diversion
-            .take()
-            .is_some_and(|diversion| diversion.redirect_batches_if_backfill_due(self, start, recovery))
     }
 
-    /// Tells a backfill that the source's connection has ended.
-    pub fn notify_backfill_of_disconnect(&mut self) {
-        self.diversion = None;
-        if self.batches.is_diverted {
-            self.batches.close();
-        }
+    /// Ends the batches, and waits until the last checkpoint is saved. The caller keeps its lock until then.
+    pub async fn close_and_await_last_checkpoint(&mut self) {
+        self.batches.close();
+        while self.confirmed.changed().await.is_ok() {}
     }
 
     /// Whether the start position is already known, so that the source need not take its lock first.
@@ -92,19 +83,6 @@ impl LogChannel {
     pub fn may_have_stale_checkpoint(&self) -> bool {
         matches!(self.claim, StartPositionSource::Known { shared: true })
     }
-}
-
-/// A backfill that may take the batches of the next connection.
-pub trait BackfillRedirect: Debug + Send + Sync {
-    fn plan(&self) -> &Arc<BackfillPlan>;
-
-    /// Replaces `log` by a channel to the backfill, if one is due. The stream starts at `start`.
-    fn redirect_batches_if_backfill_due(
-        self: Box<Self>,
-        log: &mut LogChannel,
-        start: &Checkpoint,
-        recovery: RecoveryOverride,
-    ) -> bool;
 }
 
 /// How the first connection of a session gets its start position.

@@ -1,5 +1,6 @@
 //! The traits through which the commands query a database. Their methods change nothing on the server.
 
+use std::sync::Arc;
 use std::time::SystemTime;
 
 use async_trait::async_trait;
@@ -12,23 +13,40 @@ use tailpost_core::report::finding::Finding;
 use tailpost_facts::{OutboxSize, RetainedLog};
 
 use super::{
-    DatabaseLeftovers, FirstStart, GivenPosition, GivenPositionError, LogEnd, OwnershipEvidence, ReplayableLog,
+    DatabaseLeftovers, FirstStart, GivenPosition, GivenPositionError, LogEnd, OwnershipEvidence, ReplayableLog, Source,
     TemporaryReaderStart,
 };
 use crate::discovery::{DiscoveredSourceSettings, FoundTable, OutboxPlan, RowGroup, ServerSetup};
 use crate::select::ChangeSelector;
-use crate::{PipelineIdentity, PositionOrTraces, SourceError, SqlDialect};
+use crate::start::ReaderProfile;
+use crate::{SourceError, SqlDialect};
+
+/// Predicts the pipeline's start on a connected server, and returns the findings.
+pub type StartCheck<'a, S> = &'a (dyn Fn(S) -> BoxFuture<'a, Vec<Finding>> + Sync);
+
+/// The question of `tailpost check` to a source whose servers have the type `S`.
+pub struct SetupRequest<'a, S> {
+    pub reader: &'a Arc<ReaderProfile>,
+    /// It is `None` if the pipeline has a checkpoint.
+    pub first_start: Option<FirstStart<'a>>,
+    /// It is `None` if the checkpoint was not read.
+    pub check_start: Option<StartCheck<'a, S>>,
+    /// The warning that applies if a start without any state would skip events.
+    pub loss_risk: Option<Finding>,
+}
+
+impl<S> SetupRequest<'_, S> {
+    pub fn is_known_to_lack_checkpoint(&self) -> bool {
+        self.first_start.is_some() && self.check_start.is_some()
+    }
+}
 
 /// For `tailpost check`.
-pub trait SetupCheck: Send + Sync {
-    /// The findings of `tailpost check`. `first_start` is `None` if the pipeline has a checkpoint, and `beginning` if the
-    /// checkpoint cannot be read.
-    fn check_setup<'a>(
-        &'a self,
-        identity: &'a PipelineIdentity,
-        first_start: Option<FirstStart<'a>>,
-        beginning: Option<&'a PositionOrTraces>,
-    ) -> BoxFuture<'a, Vec<Finding>>;
+pub trait SetupCheck: Source {
+    /// The subject of the finding with which a start would halt.
+    const LOG_SUBJECT: &'static str;
+
+    fn check_setup<'a>(&'a self, request: SetupRequest<'a, Self::Server>) -> BoxFuture<'a, Vec<Finding>>;
 
     /// The DSN's user, as the SQL of a remedy must name it.
     fn query_account(&self) -> BoxFuture<'_, Option<String>> {
@@ -68,7 +86,7 @@ pub trait TemporaryReaders: Send + Sync {
 
 /// For `tailpost remove`.
 pub trait Removal: Send + Sync {
-    /// Finds what the pipeline has left in the database. Fails if the checkpoint belongs to another pipeline with the same name.
+    /// Finds what the pipeline has left in the database. The caller has checked that the checkpoint is this pipeline's.
     fn find_objects_to_remove<'a>(
         &'a self,
         evidence: OwnershipEvidence<'a>,

@@ -6,12 +6,13 @@ use tailpost_core::position::Checkpoint;
 use tailpost_core::report::leftover::Leftover;
 use tailpost_state::earlier_runs::EarlierRunTrace;
 
-use crate::{PipelineIdentity, SourceError};
+use crate::SourceError;
+use crate::start::ReaderProfile;
 
 /// The facts from outside the database that show whose a slot or a publication is.
 #[derive(Clone, Copy)]
 pub struct OwnershipEvidence<'a> {
-    pub identity: &'a PipelineIdentity,
+    pub reader: &'a ReaderProfile,
     /// The checkpoint, or else its copy.
     pub saved: Option<&'a Checkpoint>,
     pub traces: &'a [EarlierRunTrace],
@@ -26,7 +27,7 @@ impl OwnershipEvidence<'_> {
             .reader_identity()?
             .file
             .selected
-            .difference(self.identity.selected_patterns());
+            .difference(&self.reader.patterns);
         (!left_out.is_empty()).then(|| format!("the file no longer selects {left_out}, which the checkpoint names"))
     }
 }

@@ -1,27 +1,32 @@
 //! The arguments and answers of the contract's calls that have no module of their own.
 
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use tailpost_core::event::{SelectedAs, UnreadableReason};
 use tailpost_core::position::{BinlogCoordinates, ClusterTime};
 use tailpost_core::report::finding::FindingLevel;
-use tailpost_state::CheckpointLock;
+use tailpost_facts::SourceHandle;
 
 use super::LookedAhead;
-use crate::{PipelineIdentity, SourceOptions, TableCoverageReport};
+use crate::TableCoverageReport;
+use crate::backfill_plan::BackfillPlan;
 
-/// The options of one connection, and the state that a source keeps across its connections.
-pub struct StreamRequest<'a> {
-    pub identity: &'a Arc<PipelineIdentity>,
-    pub options: SourceOptions,
-    pub report: &'a TableCoverageReport,
-    /// The gap that only the last stream has shown. `--accept-gap` or a refill may now pass it.
-    pub refused: Option<&'a str>,
-    pub accepted: &'a AcceptedGapEnd,
-    pub looked_ahead: &'a LookedAhead,
-    /// For a source whose server has no lock. It outlasts the connection, so that no standby takes over between a
-    /// backfill and its stream.
-    pub lock: &'a mut Option<CheckpointLock>,
+/// The options of one connection, and the state that a source keeps across its connections. [`SourceOptions`] explains the
+/// first four fields.
+///
+/// [`SourceOptions`]: crate::SourceOptions
+#[derive(Debug)]
+pub struct StreamRequest {
+    pub stall_timeout: Duration,
+    pub progress_timeout: Duration,
+    pub once: bool,
+    pub again: bool,
+    pub source_handle: SourceHandle,
+    pub report: TableCoverageReport,
+    pub backfill: Arc<BackfillPlan>,
+    pub accepted: AcceptedGapEnd,
+    pub looked_ahead: LookedAhead,
 }
 
 /// The binlog position up to which the operator allows unreadable changes to be skipped. It is the end of the binlog at

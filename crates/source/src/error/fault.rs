@@ -15,7 +15,7 @@ pub struct Fault {
     pub may_be_overtaken: bool,
     /// `None` if a refill does not help.
     pub gap: Option<GapKind>,
-    /// Whether only an open stream shows the gap, so that the next connection must be told of it.
+    /// Whether the gap can show only in an open stream, so that the next connection must be told of it.
     pub shows_only_in_stream: bool,
     /// Whether the text says enough about its flags, and needs no hint at a backfill or a replay.
     pub has_whole_remedy: bool,
@@ -72,6 +72,13 @@ impl Fault {
     pub fn denied_if(self, is_access_denied: bool) -> Self {
         Self {
             is_access_denied,
+            ..self
+        }
+    }
+
+    pub fn maybe_only_in_stream(self) -> Self {
+        Self {
+            shows_only_in_stream: true,
             ..self
         }
     }

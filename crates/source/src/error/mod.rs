@@ -11,6 +11,7 @@ use std::error::Error;
 pub use fault::{Fault, GapKind};
 pub use remedies::{Remedies, RemedyKind};
 pub use table::TableError;
+use tailpost_core::delivery::{DeliveryError, DeliveryErrorKind};
 use tailpost_core::position::RecoveryFlag;
 use tailpost_core::report::{Diagnosis, Failure};
 
@@ -39,6 +40,10 @@ pub enum SourceError {
     TakenOver(#[source] Box<SourceError>),
     #[error("the lock on the source was lost while tailpost was reading the checkpoint")]
     LockLost,
+    #[error("cannot take the lock in the checkpoint's store")]
+    StoreLock(#[source] DeliveryError),
+    #[error("another instance of this pipeline has the lock in the checkpoint's store")]
+    StoreLockTaken,
     #[error("the pipeline ended before the source got its start position")]
     Ended,
     #[error(transparent)]
@@ -84,7 +89,11 @@ impl SourceError {
             Self::Table(error) => error.fault(),
             Self::Ownership(error) => error.fault(),
             Self::TakenOver(_) | Self::LockLost => Fault::RETRY.of_setup().maybe_overtaken(),
-            Self::Ended | Self::Awaited(_) => Fault::RETRY.of_setup(),
+            Self::Ended | Self::Awaited(_) | Self::StoreLockTaken => Fault::RETRY.of_setup(),
+            Self::StoreLock(error) => {
+                let is_temporary = error.kind == DeliveryErrorKind::Unavailable;
+                Fault::retry_if(is_temporary).of_setup().denied_if(!is_temporary)
+            }
             Self::FlagUsed { .. } | Self::RealPipeline(_) => Fault::HALT,
             Self::Refused { .. } => Fault {
                 has_whole_remedy: true,

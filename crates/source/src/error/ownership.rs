@@ -3,6 +3,7 @@
 use tailpost_core::position::{RecoveryFlag, SlotIdentity};
 use tailpost_core::report::Failure;
 use tailpost_core::scope::Scope;
+use tailpost_state::earlier_runs::EarlierRunTrace;
 
 use crate::error::{Fault, GapKind, Remedies, RemedyKind};
 
@@ -92,6 +93,18 @@ pub enum OwnershipError {
 }
 
 impl OwnershipError {
+    /// The error for the trace of a pipeline that this one may have been, and that has read this slot.
+    pub fn renamed_with_slot(trace: &EarlierRunTrace, slot: &str) -> Box<Self> {
+        Box::new(Self::Renamed {
+            other: trace.pipeline.clone(),
+            place: trace.place.to_string(),
+            to_continue: Remedies::default().with_from_slot(format!(
+                "if this is that pipeline with a changed file, name the earlier `publication`, whose default is the \
+                 slot's name, set `slot` to `{slot}` and start once with --from-slot"
+            )),
+        })
+    }
+
     #[deny(clippy::wildcard_enum_match_arm)]
     pub fn fault(&self) -> Fault {
         match self {

@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, PoisonError};
 
 use jiff::Timestamp;
-use tailpost_core::position::{Checkpoint, PublicationRevision, ReaderIdentity, SlotIdentity};
+use tailpost_core::position::{Checkpoint, ReaderIdentity, SlotIdentity};
 use tailpost_core::report::finding::Finding;
 use tailpost_core::report::{Diagnosis, diagnosis, log_failure};
 use tailpost_core::scope::Scope;
@@ -14,19 +14,19 @@ use tailpost_state::earlier_runs::EarlierRunTrace;
 use super::decision::StartFacts;
 use super::recovery_flag::RecoveryFlagHistory;
 use super::{EarlierRuns, GivenFlag, PipelineIdentity, ReaderRole};
-use crate::replay::truncate_to_second;
+use crate::start::{AcceptedGap, StartPlan};
 use crate::{OwnershipError, RecoveryOverride};
 
 /// A record of who has read the log before.
 #[derive(Debug, Clone, Copy)]
-pub enum OwnerEvidence<'a> {
+pub(crate) enum OwnerEvidence<'a> {
     Checkpoint(&'a Checkpoint),
     Trace(&'a EarlierRunTrace),
 }
 
 impl<'a> OwnerEvidence<'a> {
     /// `None` if an earlier version of tailpost or an operator wrote the record.
-    pub fn reader_identity(self) -> Option<&'a ReaderIdentity> {
+    pub(crate) fn reader_identity(self) -> Option<&'a ReaderIdentity> {
         match self {
             Self::Checkpoint(position) => position.reader_identity().map(Arc::as_ref),
             Self::Trace(trace) => trace.read_by.as_deref(),
@@ -46,18 +46,20 @@ impl<'a> OwnerEvidence<'a> {
 pub struct ApprovedStart {
     /// The operator's flag, unless an earlier start has used it.
     pub recovery: RecoveryOverride,
+    /// Whether the start has `--refill`, and no earlier start has used that flag.
+    pub(crate) has_refill_flag: bool,
     /// `None` for a reader that saves no position.
-    pub(super) read_by: Option<ReaderIdentity>,
+    pub(crate) read_by: Option<ReaderIdentity>,
     /// The last run, which may have had another pipeline name.
-    pub last_run: Option<Box<ReaderIdentity>>,
+    pub(crate) last_run: Option<Box<ReaderIdentity>>,
     /// The earlier patterns that the pipeline file lacks.
-    pub(super) left_out: Scope,
+    pub(crate) left_out: Scope,
     /// The command that confirms `left_out` while the pipeline runs.
     pub(super) to_confirm: String,
     /// Empty if the events go where they went in the earlier run, and in the same format.
     pub(super) destination_warnings: Vec<Diagnosis>,
     /// Whether this is the first start with `cleanup.delete_unpublished`.
-    pub(super) gives_up_rows: bool,
+    pub(crate) gives_up_rows: bool,
 }
 
 impl PipelineIdentity {
@@ -101,7 +103,11 @@ impl PipelineIdentity {
         if facts.ignores_flag() {
             self.report_ignored_flag(context.flag, facts.flag_history());
         }
-        let approved_start = decision?;
+        let mut approved_start = decision?;
+        approved_start.has_refill_flag = recovery == RecoveryOverride::RefillFlag && self.used_flag().is_none();
+        if let Some((read_by, bare_ids)) = approved_start.read_by.as_mut().zip(self.bare_ids.get()) {
+            read_by.outboxes.bare_ids.clone_from(bare_ids);
+        }
         let warnings = &approved_start.destination_warnings;
         let is_told = self.has_told_destination.swap(!warnings.is_empty(), Ordering::Relaxed);
         if is_run && !is_told {
@@ -110,6 +116,27 @@ impl PipelineIdentity {
             }
         }
         Ok(approved_start)
+    }
+
+    /// Puts the plan's changes of the pipeline file into effect. Call this once the stream is open.
+    pub async fn apply_plan(&self, plan: &StartPlan, source_handle: &SourceHandle) {
+        let give_up = self.give_up.lock().unwrap_or_else(PoisonError::into_inner).take();
+        if let Some(give_up) = give_up.filter(|_| plan.gives_up_rows) {
+            give_up.trigger_and_wait_until_done(plan.flag).await;
+        }
+        if !plan.given_up.is_empty() {
+            AcceptedGap::RemovedPatterns(plan.given_up.to_string()).report(source_handle);
+        }
+        let reader = plan.history.reader.as_ref();
+        let has_left_out = reader.is_some_and(|reader| reader.selection.has_left_out);
+        if source_handle.set_removed_patterns_warning(plan.left_out_warning.clone(), has_left_out)
+            && let Some(warning) = plan.left_out_warning.clone()
+        {
+            log_failure!(warn, warning);
+        }
+        if let Some(reader) = reader {
+            self.bare_ids.get_or_init(|| reader.outboxes.bare_ids.clone());
+        }
     }
 
     /// Warns only once in a run.
@@ -133,71 +160,8 @@ impl PipelineIdentity {
 }
 
 impl ApprovedStart {
-    /// Adds the state of PostgreSQL's publication to the facts for the connection's positions.
-    pub fn with_publication_revision(mut self, revision: Option<PublicationRevision>) -> Self {
-        if let Some(read_by) = &mut self.read_by {
-            read_by.set_publication_revision(revision);
-        }
-        self
-    }
-
-    /// Reports what the pipeline file leaves out. Returns the facts for the connection's positions, and the patterns whose
-    /// events must be counted as left out. `has_gap` says whether `--accept-gap` was needed for a gap in the log; the flag
-    /// then does not also confirm the file.
-    pub fn into_reader_and_excluded_scope(
-        mut self,
-        identity: &PipelineIdentity,
-        has_gap: bool,
-        source_handle: &SourceHandle,
-    ) -> (Option<Arc<ReaderIdentity>>, Scope) {
-        if self.recovery == RecoveryOverride::AcceptGap && !has_gap && !self.left_out.is_empty() {
-            tracing::warn!(
-                left_out = %std::mem::take(&mut self.left_out),
-                "a gap was accepted by the operator; the events that the pipeline file no longer selects are not published"
-            );
-            source_handle.record_accepted_gap();
-        }
-        // The gap may hold the first rows, and a column with whole seconds can date those before the start.
-        let first_run = self
-            .read_by
-            .as_mut()
-            .and_then(|read_by| read_by.retention.first_run.as_mut());
-        if let Some(run) = first_run.filter(|run| has_gap && run.first_event.is_none()) {
-            run.started_us = truncate_to_second(run.started_us);
-        }
-        let warning = self.removed_patterns_warning();
-        let has_left_out = self.has_removed_patterns()
-            && self
-                .read_by
-                .as_ref()
-                .is_some_and(|read_by| read_by.selection.has_left_out);
-        if let (true, Some(warning)) = (
-            source_handle.set_removed_patterns_warning(warning.clone(), has_left_out),
-            warning,
-        ) {
-            log_failure!(warn, warning);
-        }
-        if let Some(ReaderIdentity {
-            file,
-            selection,
-            gaps,
-            outboxes,
-            ..
-        }) = &mut self.read_by
-        {
-            file.selected = file.selected.union(&self.left_out);
-            selection.has_left_out = has_left_out;
-            // The gap lasts until now, because a new slot waits for the open transactions.
-            if matches!(self.recovery, RecoveryOverride::AcceptGap | RecoveryOverride::FromSlot) {
-                gaps.gap_ended_us = Some(Timestamp::now().as_microsecond());
-            }
-            outboxes.bare_ids = identity.bare_ids.get_or_init(|| outboxes.bare_ids.clone()).clone();
-        }
-        (self.read_by.map(Arc::new), self.left_out)
-    }
-
     /// The lines of `tailpost check` about the ways in which the pipeline file has changed.
-    pub fn findings(&self) -> impl Iterator<Item = Finding> {
+    pub(crate) fn findings(&self) -> impl Iterator<Item = Finding> {
         let selection = self
             .removed_patterns_warning()
             .map(|text| Finding::warning("selection", text));
@@ -209,23 +173,18 @@ impl ApprovedStart {
         selection.into_iter().chain(destination)
     }
 
-    pub fn is_past_backfill(&self) -> bool {
+    pub(crate) fn is_past_backfill(&self) -> bool {
         self.read_by
             .as_ref()
             .is_some_and(|read_by| read_by.selection.is_past_backfill)
     }
 
-    /// `--accept-gap` has one effect at a start. A gap in the log and a narrower file come before the former outboxes.
-    pub fn accept_gap_applies_to_former_outboxes(&self, has_gap: bool) -> bool {
-        self.recovery == RecoveryOverride::AcceptGap && !has_gap && !self.has_removed_patterns()
-    }
-
     /// Whether the pipeline file selects less than before.
-    pub fn has_removed_patterns(&self) -> bool {
+    pub(crate) fn has_removed_patterns(&self) -> bool {
         !self.left_out.is_empty()
     }
 
-    fn removed_patterns_warning(&self) -> Option<Diagnosis> {
+    pub(crate) fn removed_patterns_warning(&self) -> Option<Diagnosis> {
         self.has_removed_patterns().then(|| {
             diagnosis!(
                 "a table or prefix was removed from the pipeline file: it leaves out {}, whose next event halts the \

@@ -74,6 +74,7 @@ impl StartFacts<'_> {
             .is_some_and(|saved| saved.file.has_given_up_rows || saved.gaps.is_set_by_hand);
         Ok(ApprovedStart {
             recovery,
+            has_refill_flag: false,
             last_run: last_run.cloned().map(Box::new),
             left_out: continued.file.selected.difference(&file.selected),
             to_confirm,
@@ -167,7 +168,7 @@ impl StartFacts<'_> {
             },
             outboxes: OutboxFacts {
                 bare_ids: outboxes.bare_ids.clone(),
-                // The source fills these two from `ApprovedStart::last_run`.
+                // The source fills these two from `WantedStart::last_run`.
                 outbox_ids: BTreeSet::new(),
                 renamed_outboxes: BTreeMap::new(),
                 skipped_until_us: outboxes.skipped_until_us.clone(),

@@ -8,10 +8,10 @@ use tailpost_core::report::finding::Finding;
 use tailpost_core::report::shell::quote_for_shell;
 use tailpost_core::report::{Diagnosis, Failure, diagnosis};
 use tailpost_state::earlier_runs::{EarlierRunTrace, TraceOrigin};
-use tailpost_state::{OneLineStateFile, StateFileKind};
 
-use super::{OwnerEvidence, PipelineIdentity, ReaderRole};
+use super::{OwnerEvidence, PipelineIdentity};
 use crate::error::{Remedies, RemedyKind};
+use crate::start::ReaderProfile;
 use crate::{OwnershipError, RecoveryOverride};
 
 /// Advice for a position in `start`. Another server can have the same position by chance, so a first start gives it too.
@@ -28,7 +28,15 @@ pub struct EarlierRuns {
 }
 
 impl EarlierRuns {
-    pub fn ownership_evidence(&self) -> Option<OwnerEvidence<'_>> {
+    /// Drops the traces with a position that `is_in_log` rejects, such as those of a staging system with the same names.
+    pub fn keep_traces_of_log(&mut self, reader: &ReaderProfile, is_in_log: impl Fn(&Checkpoint) -> bool) {
+        for traces in [&mut self.own, &mut self.alike] {
+            traces
+                .retain(|trace| reader.is_trace_in_own_state_folder(trace) || trace.position().is_none_or(&is_in_log));
+        }
+    }
+
+    pub(crate) fn ownership_evidence(&self) -> Option<OwnerEvidence<'_>> {
         self.own
             .iter()
             .find(|trace| trace.read_by.is_some())
@@ -38,7 +46,7 @@ impl EarlierRuns {
 
 /// The conclusion from the traces of a pipeline that has no checkpoint.
 #[derive(Debug)]
-pub enum EarlierRun {
+pub(crate) enum EarlierRun {
     /// No trace was found, or none was needed.
     None,
     /// The pipeline continues at the position of a trace in this place.
@@ -48,7 +56,7 @@ pub enum EarlierRun {
 }
 
 /// Decides how a pipeline without a checkpoint goes on after its earlier `runs`, on a server that keeps no position. Does no I/O.
-pub fn judge_earlier_runs(
+pub(crate) fn judge_earlier_runs(
     identity: &PipelineIdentity,
     runs: &EarlierRuns,
     recovery: RecoveryOverride,
@@ -74,9 +82,34 @@ pub fn judge_earlier_runs(
 }
 
 impl PipelineIdentity {
-    /// Keeps the traces that concern this pipeline, which would read `slot`. The caller must still drop the traces that are
-    /// from another log, unless [`Self::is_trace_in_own_state_folder`].
-    pub fn classify_earlier_runs(&self, mut traces: Vec<EarlierRunTrace>, slot: Option<&SlotIdentity>) -> EarlierRuns {
+    /// Keeps the traces that concern this pipeline, which would read `slot`. They were found in the stores, or `on_server`.
+    /// The source must still drop the traces that are from another log.
+    pub fn classify_earlier_runs(
+        &self,
+        mut stored: Vec<EarlierRunTrace>,
+        on_server: Vec<EarlierRunTrace>,
+        slot: Option<&SlotIdentity>,
+    ) -> EarlierRuns {
+        let has_slot = |trace: &&EarlierRunTrace| {
+            let earlier = trace.read_by.as_ref().and_then(|read_by| read_by.file.slot.as_ref());
+            earlier.zip(slot).is_some_and(|(earlier, own)| earlier.name == own.name)
+        };
+        // The server's trace knows the slot's last reader, so it outranks all others. But it has no position.
+        if let Some(last) = on_server.iter().find(has_slot) {
+            let mut runs = self.sort_traces(vec![last.clone()], slot);
+            if !runs.own.is_empty() {
+                runs.own.extend(self.sort_traces(stored, slot).own);
+            }
+            return runs;
+        }
+        stored.extend(on_server);
+        let mut runs = self.sort_traces(stored, slot);
+        // An older checkpoint of another pipeline does not name its slot, so it says nothing about ours.
+        runs.alike.retain(|trace| slot.is_none() || trace.read_by.is_some());
+        runs
+    }
+
+    fn sort_traces(&self, mut traces: Vec<EarlierRunTrace>, slot: Option<&SlotIdentity>) -> EarlierRuns {
         let mut runs = EarlierRuns::default();
         let Some(context) = self.role.context() else {
             return runs;
@@ -107,7 +140,9 @@ impl PipelineIdentity {
             let read_by = trace.read_by.as_deref();
             // An older checkpoint tells only the id of its source.
             let has_source = trace.checkpoint.as_ref().is_some_and(|saved| saved.source == source);
-            if self.is_trace_in_own_state_folder(&trace) || trace.pipeline == self.name && read_by.is_none_or(fits) {
+            if self.profile.is_trace_in_own_state_folder(&trace)
+                || trace.pipeline == self.profile.name && read_by.is_none_or(fits)
+            {
                 runs.own.push(trace);
             } else if read_by.is_some_and(|read_by| has_slot(read_by, SlotIdentity::is_same) == Some(true))
                 || read_by.map_or(has_source, is_alike) && !context.traces.is_sibling_pipeline(&trace.pipeline)
@@ -116,37 +151,6 @@ impl PipelineIdentity {
             }
         }
         runs
-    }
-
-    /// Whether the trace has this pipeline's name and lies in its state directory. Such a trace counts like the
-    /// checkpoint.
-    pub fn is_trace_in_own_state_folder(&self, trace: &EarlierRunTrace) -> bool {
-        trace.pipeline == self.name && matches!(trace.place, TraceOrigin::File(_))
-    }
-
-    /// Leaves a note for later starts, unless this is only a check or a visit.
-    pub fn write_state_file_for_later_starts(&self, kind: StateFileKind, line: &str) {
-        if let ReaderRole::Run(context) = &self.role {
-            context.traces.state_file(kind).write_best_effort(line);
-        }
-    }
-
-    /// `None` for a reader beside the pipeline.
-    pub fn state_file(&self, kind: StateFileKind) -> Option<OneLineStateFile> {
-        Some(self.role.context()?.traces.state_file(kind))
-    }
-
-    /// Notes that the instance for which this one stands by has a position, so that no later start here is a first start.
-    pub fn note_run_of_other_instance(&self) {
-        self.write_state_file_for_later_starts(StateFileKind::StoodBy, "another instance of this pipeline has run");
-    }
-
-    /// The error for a slot that an earlier start has seen another pipeline read; `None` if no start has.
-    pub fn error_if_other_pipeline_used_slot(&self, slot: &str) -> Option<Box<OwnershipError>> {
-        let note = self.role.context()?.traces.state_file(StateFileKind::ForeignSlot);
-        let slot = note.read().filter(|seen| seen == slot)?;
-        let place = TraceOrigin::File(note.path).to_string();
-        Some(Box::new(OwnershipError::SlotSeenInUse { slot, place }))
     }
 
     /// The error for a trace of this pipeline from which it cannot continue by itself.
@@ -176,23 +180,15 @@ impl PipelineIdentity {
     }
 
     /// The error for a trace of a pipeline that this one may have been.
-    pub fn renamed_pipeline_error(&self, trace: &EarlierRunTrace) -> Box<OwnershipError> {
-        const IF_SAME: &str = "if this is that pipeline with a changed file";
-        let slot = trace.read_by.as_ref().and_then(|read_by| read_by.file.slot.as_ref());
+    fn renamed_pipeline_error(&self, trace: &EarlierRunTrace) -> Box<OwnershipError> {
+        let remedy = format!(
+            "if this is that pipeline with a changed file, {}",
+            self.position_import_remedy(trace)
+        );
         Box::new(OwnershipError::Renamed {
             other: trace.pipeline.clone(),
             place: trace.place.to_string(),
-            to_continue: match slot {
-                Some(slot) => Remedies::default().with_from_slot(format!(
-                    "{IF_SAME}, name the earlier `publication`, whose default is the slot's name, set `slot` to `{}` \
-                     and start once with --from-slot",
-                    slot.name
-                )),
-                None => Remedies::default().with(
-                    RemedyKind::Resume,
-                    format!("{IF_SAME}, {}", self.position_import_remedy(trace)),
-                ),
-            },
+            to_continue: Remedies::default().with(RemedyKind::Resume, remedy),
         })
     }
 

@@ -18,12 +18,14 @@ pub mod waiting_rows;
 use std::io::IsTerminal;
 use std::path::PathBuf;
 use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
-pub use admission::{ApprovedStart, OwnerEvidence};
+pub use admission::ApprovedStart;
+pub(crate) use admission::OwnerEvidence;
 pub use delete_unpublished::DeleteUnpublishedTrigger;
-pub use first_start::{EarlierRun, EarlierRuns, START_OF_OTHER_SERVER, judge_earlier_runs};
+pub(crate) use first_start::{EarlierRun, judge_earlier_runs};
+pub use first_start::{EarlierRuns, START_OF_OTHER_SERVER};
 pub use identity_locks::{IdentityLocks, LockHolder, RECHECK_DELAY};
 pub use recovery_flag::GivenFlag;
 use recovery_flag::RecoveryFlagHistory;
@@ -40,6 +42,7 @@ use tailpost_state::earlier_runs::{EarlierRunSearch, FoundTraces};
 use tokio::time::timeout;
 use waiting_rows::FirstStartJudge;
 
+use super::start::{ReaderPast, ReaderProfile};
 use super::{LogChannel, RecoveryOverride, SourceError};
 
 /// How long a start waits for its first look at a shared checkpoint. The checkpoint is compared again when it is claimed.
@@ -48,12 +51,12 @@ const CHECKPOINT_PEEK_TIMEOUT: Duration = Duration::from_secs(3);
 /// One pipeline, as its source presents it to checkpoints, locks and the traces of earlier runs.
 #[derive(Debug)]
 pub struct PipelineIdentity {
-    name: String,
+    profile: Arc<ReaderProfile>,
     /// The identity at a first start, without the slot.
     facts: ReaderIdentity,
     role: ReaderRole,
-    /// Whether the first look found a checkpoint. Set once that checkpoint is known to be this pipeline's.
-    glanced: OnceLock<bool>,
+    /// Whether the peek found a checkpoint. It is set once that checkpoint is known to be this pipeline's.
+    peeked: OnceLock<bool>,
     /// Set by the first connection that may read.
     bare_ids: Arc<OnceLock<UnprefixedIdOutbox>>,
     /// The number with which the command line's flag would take effect; `None` until it is ignored or used up.
@@ -114,7 +117,6 @@ impl PipelineIdentity {
                 .unwrap_or(0),
             ..RecoveryFlagHistory::default()
         };
-        let identity = Self::for_temporary_reader(traces.pipeline.name.clone(), &traces.pipeline);
         let context = StartContext {
             traces,
             file,
@@ -122,45 +124,58 @@ impl PipelineIdentity {
             flags,
         };
         context.record_recovery_flag_removal(flags);
-        Self {
-            role: ReaderRole::Run(context),
-            ..identity
-        }
+        Self::for_pipeline(context, ReaderRole::Run)
     }
 
     /// The identity with which `tailpost check` predicts a start.
     pub fn for_check(traces: EarlierRunSearch, file: PathBuf) -> Self {
-        let identity = Self::for_temporary_reader(traces.pipeline.name.clone(), &traces.pipeline);
         let context = StartContext {
             traces,
             file,
             flag: None,
             flags: RecoveryFlagHistory::default(),
         };
-        Self {
-            role: ReaderRole::Check(context),
-            ..identity
-        }
+        Self::for_pipeline(context, ReaderRole::Check)
+    }
+
+    fn for_pipeline(context: StartContext, role: fn(StartContext) -> ReaderRole) -> Self {
+        let EarlierRunSearch {
+            pipeline, state_dir, ..
+        } = &context.traces;
+        let mut identity = Self::for_temporary_reader(pipeline.name.clone(), pipeline);
+        let profile = Arc::make_mut(&mut identity.profile);
+        profile.home = Some((pipeline.clone(), state_dir.clone()));
+        identity.role = role(context);
+        profile.is_run = matches!(identity.role, ReaderRole::Run(_));
+        identity
     }
 
     /// The identity of a reader beside the pipeline. `name` must be unique, because it names a lock.
     pub fn for_temporary_reader(name: String, pipeline: &Pipeline) -> Self {
+        let file = PipelineFileFacts {
+            slot: None,
+            selected: pipeline.source.selection_patterns(),
+            database: pipeline.source.mysql_database(),
+            destinations: pipeline.destination_hashes(),
+            key_encodings: pipeline.key_encoding_hashes(),
+            value_formats: pipeline.sorted_value_formats(),
+            servers: pipeline.broker_address_hashes(),
+            has_given_up_rows: pipeline
+                .cleanup
+                .as_ref()
+                .is_some_and(|cleanup| cleanup.delete_unpublished),
+        };
         Self {
-            name,
+            profile: Arc::new(ReaderProfile {
+                identity_locks: IdentityLocks::new(&name, &file.selected)
+                    .with_pattern_and_destination_locks(&name, &file),
+                patterns: file.selected.clone(),
+                name,
+                home: None,
+                is_run: false,
+            }),
             facts: ReaderIdentity {
-                file: PipelineFileFacts {
-                    slot: None,
-                    selected: pipeline.source.selection_patterns(),
-                    database: pipeline.source.mysql_database(),
-                    destinations: pipeline.destination_hashes(),
-                    key_encodings: pipeline.key_encoding_hashes(),
-                    value_formats: pipeline.sorted_value_formats(),
-                    servers: pipeline.broker_address_hashes(),
-                    has_given_up_rows: pipeline
-                        .cleanup
-                        .as_ref()
-                        .is_some_and(|cleanup| cleanup.delete_unpublished),
-                },
+                file,
                 outboxes: OutboxFacts {
                     bare_ids: pipeline.source.default_outbox_with_unprefixed_ids(),
                     ..OutboxFacts::default()
@@ -168,7 +183,7 @@ impl PipelineIdentity {
                 ..ReaderIdentity::default()
             },
             role: ReaderRole::Temporary,
-            glanced: OnceLock::new(),
+            peeked: OnceLock::new(),
             bare_ids: Arc::default(),
             next_use: Mutex::default(),
             has_told_destination: AtomicBool::new(false),
@@ -181,14 +196,6 @@ impl PipelineIdentity {
         Self {
             give_up: Mutex::new(give_up),
             ..self
-        }
-    }
-
-    /// Applies `cleanup.delete_unpublished`, if this is the first start with that key.
-    pub async fn apply_delete_unpublished_setting_if_new(&self, approved_start: &ApprovedStart) {
-        let give_up = self.give_up.lock().unwrap_or_else(PoisonError::into_inner).take();
-        if let Some(give_up) = give_up.filter(|_| approved_start.gives_up_rows) {
-            give_up.trigger_and_wait_until_done(approved_start.recovery).await;
         }
     }
 
@@ -208,11 +215,11 @@ impl PipelineIdentity {
         timeout(CHECKPOINT_PEEK_TIMEOUT, peeking).await.ok()?
     }
 
-    pub fn name(&self) -> &str {
-        &self.name
+    pub fn profile(&self) -> &Arc<ReaderProfile> {
+        &self.profile
     }
 
-    pub fn selected_patterns(&self) -> &Scope {
+    pub(crate) fn selected_patterns(&self) -> &Scope {
         &self.facts.file.selected
     }
 
@@ -229,50 +236,22 @@ impl PipelineIdentity {
         }
     }
 
-    pub fn identity_locks(&self) -> IdentityLocks {
-        IdentityLocks::new(&self.name, self.selected_patterns())
-            .with_pattern_and_destination_locks(&self.name, &self.facts.file)
+    /// Whether a start must still look at a shared checkpoint before it claims it. That happens once in a run.
+    pub fn is_peek_due(&self, log: &LogChannel) -> bool {
+        !log.is_start_position_known() && self.peeked.get().is_none() && !self.is_temporary_reader()
     }
 
-    /// Looks at a shared checkpoint before it is claimed, once in a run. A claim shuts out the pipeline that saves the
-    /// checkpoint, and that may be another pipeline with the same name. `compare` fails if the position is foreign.
-    pub async fn check_checkpoint_owner_once<E, F>(
-        &self,
-        log: &LogChannel,
-        compare: impl FnOnce(Checkpoint) -> F,
-    ) -> Result<(), E>
-    where
-        F: Future<Output = Result<(), E>>,
-    {
-        let is_due = !log.is_start_position_known() && self.glanced.get().is_none();
-        if !is_due || self.is_temporary_reader() {
-            return Ok(());
+    /// Notes that the peek has found this pipeline's own checkpoint, or no checkpoint.
+    pub fn note_peek(&self, has_checkpoint: bool) {
+        self.peeked.get_or_init(|| has_checkpoint);
+    }
+
+    pub fn known_past(&self, log: &LogChannel) -> ReaderPast {
+        let has_own_shared_checkpoint = self.peeked.get() == Some(&true);
+        ReaderPast {
+            has_checkpoint: has_own_shared_checkpoint || log.batches.last_sent_position().is_some(),
+            owns_similar_reader: has_own_shared_checkpoint,
         }
-        // If the store fails, the claim waits for it, and reports what is wrong with it.
-        let saved = self.peek_checkpoint().await;
-        let is_there = saved.is_some();
-        if let Some(saved) = saved {
-            compare(saved).await?;
-        }
-        self.glanced.get_or_init(|| is_there);
-        Ok(())
-    }
-
-    /// Whether the pipeline has a checkpoint on a server, and has found it to be its own.
-    pub fn is_remote_checkpoint_verified_as_own(&self) -> bool {
-        self.glanced.get() == Some(&true)
-    }
-
-    /// Whether a reader with this name and a similar file is known to be this pipeline. `check` tries an edited file
-    /// beside the running pipeline, whose checkpoint it has read.
-    pub fn owns_similar_reader(&self, has_checkpoint: bool) -> bool {
-        let only_checks = matches!(self.role, ReaderRole::Check(_));
-        self.is_remote_checkpoint_verified_as_own() || only_checks && has_checkpoint
-    }
-
-    /// Whether the pipeline is known to have a checkpoint.
-    pub fn has_checkpoint(&self, log: &LogChannel) -> bool {
-        log.batches.last_sent_position().is_some() || self.is_remote_checkpoint_verified_as_own()
     }
 
     /// Gets the start position as [`LogChannel::resolve_start_position`] does. Without one, searches for traces of earlier runs.

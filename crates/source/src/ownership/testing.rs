@@ -14,6 +14,7 @@ use tailpost_state::earlier_runs::{EarlierRunTrace, TraceOrigin, TraceReader, Tr
 
 use super::*;
 use crate::OwnershipError;
+use crate::start::{LoadedPast, StartTerms};
 
 const FILE: &str = "
 apiVersion: tailpost/v1
@@ -32,10 +33,6 @@ pub const NAME: Edit = ("name: orders", "name: second");
 pub const SLOT: Edit = ("slot: one", "slot: two");
 pub const TOPIC: Edit = ("topic: events", "topic: others");
 pub const OTHER_EVENTS: Edit = ("[a, b]", "[c]");
-pub const MYSQL: Edit = (
-    "postgres, config: {id: s, dsn: 'postgres://u@h/shop', slot: one, outbox: {prefixes",
-    "mysql, config: {id: s, dsn: 'mysql://u@h/shop', start: latest, outbox: {tables",
-);
 
 /// Finds nothing, because each test passes its own checkpoint and traces.
 #[derive(Debug)]
@@ -62,7 +59,7 @@ pub struct Starter {
 }
 
 impl Starter {
-    pub fn new(edits: &[Edit], recovery: RecoveryOverride) -> Self {
+    pub(super) fn new(edits: &[Edit], recovery: RecoveryOverride) -> Self {
         let text = edits.iter().fold(FILE.to_owned(), |text, (old, new)| {
             assert!(text.contains(old), "{old}");
             text.replace(old, new)
@@ -98,7 +95,17 @@ impl Starter {
         Self { identity, slot }
     }
 
-    pub fn start(
+    /// A pipeline whose command line has this flag.
+    pub fn with_flag(edits: &[Edit], flag: Option<RecoveryFlag>) -> Self {
+        Self::new(edits, flag.map(|flag| GivenFlag { flag, number: None }).into())
+    }
+
+    /// The first half of the decision about a start without a checkpoint.
+    pub fn choose(&self, past: LoadedPast) -> Result<StartTerms, SourceError> {
+        StartTerms::choose::<PostgresPosition>(&self.identity, self.start(None, &past.runs)?, past)
+    }
+
+    pub(super) fn start(
         &self,
         checkpoint: Option<&Checkpoint>,
         runs: &EarlierRuns,
@@ -124,7 +131,7 @@ pub fn trace_of(edits: &[Edit]) -> EarlierRunTrace {
     let starter = Starter::new(edits, Nothing);
     let position = starter.checkpoint();
     EarlierRunTrace {
-        pipeline: starter.identity.name,
+        pipeline: starter.identity.profile.name.clone(),
         place: TraceOrigin::File("copy".into()),
         read_by: position.reader_identity().cloned(),
         checkpoint: Some(TracedCheckpoint {

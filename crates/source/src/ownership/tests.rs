@@ -1,11 +1,16 @@
-//! The decision about a start with a checkpoint.
+//! The decision about a start with a checkpoint, or with the traces of one.
 
 use RecoveryOverride::{AcceptGap, FromSlot, Nothing};
 use tailpost_core::position::{Lsn, Position, PostgresPosition};
+use tailpost_state::earlier_runs::EarlierRunTrace;
 
 use super::testing::*;
 use super::*;
 
+const MYSQL: Edit = (
+    "postgres, config: {id: s, dsn: 'postgres://u@h/shop', slot: one, outbox: {prefixes",
+    "mysql, config: {id: s, dsn: 'mysql://u@h/shop', start: latest, outbox: {tables",
+);
 const NARROWER: Edit = ("[a, b]", "[a]");
 
 fn outcome(starter: &Starter, checkpoint: &Checkpoint) -> String {
@@ -106,5 +111,40 @@ fn a_halt_mentions_an_ignored_flag_only_if_that_flag_is_a_remedy() {
         let halt = starter.start(Some(&checkpoint), &EarlierRuns::default()).unwrap_err();
         let halt = starter.identity.explain_remedies(halt.into());
         assert_eq!(matches!(halt, SourceError::FlagUsed { number: 2, .. }), is_mentioned);
+    }
+}
+
+#[test]
+fn a_trace_decides_whether_a_start_is_the_first_continues_or_halts() {
+    let copy = trace_of(&[MYSQL]);
+    let mut exactly_once = copy.clone();
+    exactly_once.checkpoint.as_mut().unwrap().can_resume = false;
+    let stood_by = EarlierRunTrace {
+        read_by: None,
+        checkpoint: None,
+        ..copy.clone()
+    };
+    let cases: &[(&EarlierRunTrace, &[Edit], RecoveryOverride, &str)] = &[
+        (&copy, &[MYSQL], Nothing, "continues"),
+        (&copy, &[MYSQL], AcceptGap, "continues"),
+        (&copy, &[MYSQL], FromSlot, "accepts a gap"),
+        (&exactly_once, &[MYSQL], Nothing, "CheckpointGone"),
+        (&stood_by, &[MYSQL], Nothing, "CheckpointGone"),
+        (&stood_by, &[MYSQL], AcceptGap, "accepts a gap"),
+        (&copy, &[MYSQL, NAME], Nothing, "Renamed"),
+        (&copy, &[MYSQL, NAME], AcceptGap, "accepts a gap"),
+        (&copy, &[MYSQL, NAME, TOPIC], Nothing, "first start"),
+        (&copy, &[MYSQL, NAME, OTHER_EVENTS], Nothing, "first start"),
+    ];
+    for case @ &(trace, edits, flag, expected) in cases {
+        let identity = Starter::new(edits, flag).identity;
+        let runs = identity.classify_earlier_runs(vec![trace.clone()], Vec::new(), None);
+        let found = match judge_earlier_runs(&identity, &runs, flag) {
+            Err(error) => halt_name(error),
+            Ok(EarlierRun::None) => "first start".to_owned(),
+            Ok(EarlierRun::Continued { .. }) => "continues".to_owned(),
+            Ok(EarlierRun::Skipped { .. }) => "accepts a gap".to_owned(),
+        };
+        assert_eq!(found, expected, "{case:?}");
     }
 }

@@ -8,15 +8,13 @@ use std::sync::Arc;
 use futures_util::future::BoxFuture;
 use jiff::Timestamp;
 use tailpost_config::Pipeline;
-use tailpost_core::position::RecoveryFlag;
-use tailpost_core::report::finding::Finding;
-use tailpost_core::report::{Diagnosis, Failure};
+use tailpost_core::report::Diagnosis;
 use tailpost_core::row::Table;
 
 use super::PipelineIdentity;
 use crate::discovery::FirstStart;
 use crate::error::Remedies;
-use crate::{RecoveryOverride, SourceError, TableError};
+use crate::{SourceError, TableError};
 
 /// Looks at the outboxes and the targets, and decides. Only the commands can reach both.
 pub type FirstStartJudge = for<'a> fn(&'a Pipeline, &'a StartPoint) -> BoxFuture<'a, Result<RowsToSend, SourceError>>;
@@ -209,7 +207,7 @@ impl PipelineIdentity {
     }
 
     /// Whether this is a pipeline whose file says nothing about the rows of its outbox tables.
-    pub fn leaves_rows_undecided(&self) -> bool {
+    pub(crate) fn leaves_rows_undecided(&self) -> bool {
         self.pipeline().is_some_and(|pipeline| {
             pipeline.existing_rows.is_none() && pipeline.backfill.is_none() && pipeline.source.selects_outbox_tables()
         })
@@ -219,11 +217,7 @@ impl PipelineIdentity {
     ///
     /// # Errors
     /// The start is refused, or a server must be waited for.
-    pub async fn judge_first_start(
-        &self,
-        point: &StartPoint,
-        recovery: RecoveryOverride,
-    ) -> Result<RowsToSend, SourceError> {
+    pub async fn judge_first_start(&self, point: &StartPoint) -> Result<RowsToSend, SourceError> {
         let is_due = |pipeline: &&Pipeline| match point {
             StartPoint::LogEnd(_) => pipeline.backfill.is_none(),
             StartPoint::OldestLog { begins: None, .. } if pipeline.is_deltaforge_file => false,
@@ -232,24 +226,7 @@ impl PipelineIdentity {
         let Some((judge, pipeline)) = self.judge.zip(self.pipeline().filter(is_due)) else {
             return Ok(None);
         };
-        match judge(pipeline, point).await {
-            Err(refusal)
-                if recovery == RecoveryOverride::AcceptGap && refusal.remedies().offers(RecoveryFlag::AcceptGap) =>
-            {
-                tracing::warn!(gap = %refusal, "a gap was accepted by the operator; the waiting rows are not sent");
-                Ok(None)
-            }
-            judged => judged,
-        }
-    }
-
-    /// The line of `tailpost check` for [`Self::judge_first_start`].
-    pub async fn check_first_start(&self, point: &StartPoint) -> Option<Finding> {
-        const SUBJECT: &str = "existing rows";
-        match self.judge_first_start(point, RecoveryOverride::Nothing).await {
-            Ok(rows) => Some(Finding::good(SUBJECT, format!("the first start sends {}", rows?))),
-            Err(error) => Some(Finding::bad(SUBJECT, error.diagnosis())),
-        }
+        judge(pipeline, point).await
     }
 }
 

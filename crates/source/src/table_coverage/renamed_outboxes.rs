@@ -12,10 +12,10 @@ use tailpost_core::position::ReaderIdentity;
 use tailpost_core::report::Failure;
 use tailpost_core::row::NameCase;
 use tailpost_core::scope::Scope;
+use tailpost_facts::SourceHandle;
 
-use crate::PipelineIdentity;
 use crate::error::{Fault, Remedies};
-use crate::ownership::ApprovedStart;
+use crate::start::{AcceptedGap, StartPlan, StreamPurpose};
 
 /// A checkpoint must stay small.
 const MAX_RENAMED_OUTBOXES: usize = 256;
@@ -65,12 +65,12 @@ pub enum RenamedRowPolicy {
     Ignore,
 }
 
-impl RenamedRowPolicy {
-    pub fn new(identity: &PipelineIdentity, is_beside_backfill: bool) -> Self {
-        match (is_beside_backfill, identity.is_temporary_reader()) {
-            (true, _) => Self::Ignore,
-            (false, true) => Self::Report,
-            (false, false) => Self::Halt,
+impl From<StreamPurpose> for RenamedRowPolicy {
+    fn from(purpose: StreamPurpose) -> Self {
+        match purpose {
+            StreamPurpose::Pipeline => Self::Halt,
+            StreamPurpose::TemporaryReader => Self::Report,
+            StreamPurpose::Backfill => Self::Ignore,
         }
     }
 }
@@ -83,25 +83,25 @@ pub struct RenamedOutboxes {
     /// The old names that no table has taken.
     vacant: BTreeSet<String>,
     pub policy: RenamedRowPolicy,
-    /// Whether `--accept-gap` is still unused. It then releases the first table that would halt the pipeline.
-    may_release: bool,
+    /// While `--accept-gap` is unused, it releases the first table that would halt the pipeline. That gap is reported here.
+    may_release: Option<SourceHandle>,
     released: Option<String>,
     unreported: Vec<RenamedOutbox>,
 }
 
 impl RenamedOutboxes {
     /// The last run's renamed outboxes, without those that have left the file or that the operator gives up now.
-    pub fn resume(identity: &PipelineIdentity, start: &ApprovedStart, has_gap: bool, case: NameCase) -> Self {
-        let Some(last_run) = &start.last_run else {
+    pub fn resume(plan: &StartPlan, patterns: &Scope, case: NameCase, source_handle: &SourceHandle) -> Self {
+        let Some(last_run) = &plan.wanted.last_run else {
             return Self::default();
         };
-        let (outboxes, patterns) = (&last_run.outboxes, identity.selected_patterns());
+        let outboxes = &last_run.outboxes;
         let removed = last_run.removed_outbox_patterns(patterns);
-        let has_flag = start.accept_gap_applies_to_former_outboxes(has_gap);
+        let has_flag = plan.may_release_former_outbox;
         let mut renamed = Self {
             old_names: outboxes.renamed_outboxes.clone(),
             vacant: outboxes.renamed_outboxes.values().cloned().collect(),
-            may_release: has_flag,
+            may_release: has_flag.then(|| source_handle.clone()),
             ..Self::default()
         };
         renamed.old_names.retain(|name, _| {
@@ -109,8 +109,8 @@ impl RenamedOutboxes {
             let is_selected_by = |patterns: &Scope| patterns.selects_table(case, schema, table);
             let is_given_up = has_flag && outboxes.skipped_until_us.contains_key(name) && !is_selected_by(patterns);
             if is_given_up {
-                renamed.may_release = false;
-                warn_former_outbox_is_not_published(name);
+                renamed.may_release = None;
+                AcceptedGap::FormerOutbox(name.clone()).report(source_handle);
             }
             !is_given_up && !is_selected_by(&removed)
         });
@@ -176,10 +176,10 @@ impl RenamedOutboxes {
             _ if self.policy == RenamedRowPolicy::Ignore => return Ok(()),
             None if self.released.as_deref() != Some(table) => return Ok(()),
             None => {}
-            Some(_) if self.may_release && is_from_before_start => {
-                warn_former_outbox_is_not_published(table);
+            Some(_) if let Some(source_handle) = self.may_release.take_if(|_| is_from_before_start) => {
+                AcceptedGap::FormerOutbox(table.to_owned()).report(&source_handle);
                 self.old_names.remove(table);
-                (self.may_release, self.released) = (false, Some(table.to_owned()));
+                self.released = Some(table.to_owned());
                 self.store_in(read_by);
             }
             Some(before) if self.policy == RenamedRowPolicy::Report => {
@@ -218,13 +218,6 @@ impl RenamedOutboxes {
                 .clone_from(&self.old_names);
         }
     }
-}
-
-pub fn warn_former_outbox_is_not_published(table: &str) {
-    tracing::warn!(
-        table,
-        "a gap was accepted by the operator; the rows of a former outbox are not published"
-    );
 }
 
 #[cfg(test)]
@@ -279,7 +272,7 @@ mod tests {
     #[test]
     fn the_flag_releases_one_table_and_only_for_a_row_that_can_have_caused_the_halt() {
         let mut renamed = after("outbox>first outbox>second");
-        renamed.may_release = true;
+        renamed.may_release = Some(SourceHandle::new(tailpost_facts::PipelineHandles::for_test()));
         let mut passes = |table, is_old| renamed.judge_insert(table, is_old, 0, &mut None).is_ok();
         assert!(!passes("first", false));
         assert!(passes("first", true) && passes("first", false));

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use tailpost_backfill::log_redirect::BackfillChannels;
+use tailpost_backfill::Backfill;
 use tailpost_backfill::row_sender::RowSender;
 use tailpost_backfill::{InsertIdentifier, LockWatch, Snapshot};
 use tailpost_core::event::{Change, SelectedAs};
@@ -80,14 +80,14 @@ impl<'a> SqlSnapshot<'a> {
     pub(crate) async fn take(
         mut connection: TableConnection,
         plan: &'a BackfillPlan,
-        diverted: &BackfillChannels,
+        backfill: &Backfill<'_>,
     ) -> Result<Self, SourceError> {
-        let position = &diverted.position;
+        let position = &backfill.position;
         let scope = position.scope.as_deref();
         let cursor = position.after.as_ref();
         let is_first = cursor.is_none() && plan.replay_settings().is_none();
         if is_first {
-            wait_for_open_transactions(&mut connection, &diverted.log.source_handle).await?;
+            wait_for_open_transactions(&mut connection, &backfill.log.source_handle).await?;
             for warning in connection.warnings_of_unseen_matches().await? {
                 log_failure!(warn, warning);
             }
@@ -111,7 +111,7 @@ impl<'a> SqlSnapshot<'a> {
         // The first start has already judged the outboxes that no backfill can read.
         let hidden = hidden.filter(|_| !position.is_by_default);
         if let Some(gap) = hidden.or(gone.map(|table| TableError::Gone { table })) {
-            diverted.fail_unless_gap_accepted(gap)?;
+            backfill.fail_unless_gap_accepted(gap)?;
         }
         let copied = connection.list_tables_awaiting_copy().await?;
         let mut chosen = choose_tables(plan, seen, scope, cursor)?;

@@ -45,7 +45,8 @@ use tailpost_core::row::NameCase;
 use tailpost_core::skip::SkipCounts;
 use tailpost_facts::SourceEvidence;
 use tailpost_source::channel::read_rows::{ReadRows, RowAge};
-use tailpost_source::{LogChannel, PipelineIdentity, RecoveryOverride, SourceError, TableCoverageReport, TableError};
+use tailpost_source::start::{AcceptedGap, ReaderProfile, StartPlan, StreamPurpose};
+use tailpost_source::{LogChannel, RecoveryOverride, SourceError, TableCoverageReport, TableError};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until};
 use tokio_util::task::AbortOnDropHandle;
@@ -62,15 +63,12 @@ type Tick = u64;
 
 /// The facts about the start of a stream.
 pub struct ComparisonStart<'a> {
-    pub identity: &'a PipelineIdentity,
+    pub reader: &'a ReaderProfile,
+    pub plan: &'a StartPlan,
     /// The server that the stream reads.
     pub database: Arc<dyn SqlDatabase>,
     pub report: &'a TableCoverageReport,
     pub name_case: NameCase,
-    /// The flag that the start was given.
-    pub requested: RecoveryOverride,
-    /// The flag that has taken effect.
-    pub recovery: RecoveryOverride,
     pub log_end: LogCoordinates,
     /// The moments since the start position was saved that the log does not show.
     pub moments: Vec<Moment>,
@@ -81,6 +79,8 @@ pub struct ComparisonStart<'a> {
 pub struct RowComparison {
     active: Option<Box<Comparison>>,
     passing: Option<LogBatch>,
+    /// The gap at the start position that no flag has answered.
+    open_gap: Option<TableError>,
 }
 
 #[derive(Debug)]
@@ -134,50 +134,37 @@ struct Comparison {
 }
 
 impl RowComparison {
-    /// Applies the start's flag and moments to `start`, and begins the stream there as
-    /// [`LogChannel::begin_stream_or_divert_to_backfill`] does. Returns true if the stream is diverted, and so not compared.
-    ///
-    /// # Errors
-    /// The position has a gap that no flag has answered.
-    pub fn begin_stream(
-        mut start: Checkpoint,
-        facts: ComparisonStart<'_>,
-        log: &mut LogChannel,
-    ) -> Result<(Self, bool), TableError> {
-        let recovery = facts.recovery;
-        let pipeline = facts.identity.pipeline().filter(|_| !facts.report.is_dev());
+    /// Applies the start's flag and moments to `start`, where the stream begins. [`Self::for_purpose`] must follow.
+    pub fn prepare(start: &mut Checkpoint, facts: ComparisonStart<'_>, log: &LogChannel) -> Self {
+        let (recovery, has_refill_flag) = (facts.plan.applied_flag(), facts.plan.has_refill_flag);
+        let pipeline = facts.reader.pipeline().filter(|_| !facts.report.is_dev());
         let Some(pipeline) = pipeline.filter(|pipeline| pipeline.source.selects_outbox_tables()) else {
             facts.report.report_missed_rows(&log.source_handle, None);
-            return Ok((
-                Self::default(),
-                log.begin_stream_or_divert_to_backfill(&start, recovery),
-            ));
+            return Self::default();
         };
-        let has_refill_flag = facts.requested == RecoveryOverride::RefillFlag && facts.identity.used_flag().is_none();
         let mut stored = start
             .compared_outboxes()
             .map_or_else(ComparedOutboxes::default, |stored| (**stored).clone());
         stored.tables.retain(|name, _| {
             let (schema, table) = name.split_once('.').unwrap_or_default();
-            let selected = facts.identity.selected_patterns();
+            let selected = &facts.reader.patterns;
             // A schema's name may have a dot too.
             table.contains('.') || selected.selects_table(facts.name_case, schema, table)
         });
-        if log.batches.last_sent_position().is_none() || recovery == RecoveryOverride::FromSlot {
+        if facts.plan.wanted.kept_checkpoint().is_none() {
             stored.first_log_end = Some(facts.log_end);
         }
         let mut moments = facts.moments;
         if recovery != RecoveryOverride::Nothing {
             if let Some(gap) = gap::unanswered_gap(&stored).filter(|_| recovery == RecoveryOverride::AcceptGap) {
-                tracing::warn!(%gap, "a gap was accepted by the operator; the events of these rows are not published");
-                log.source_handle.record_accepted_gap();
+                AcceptedGap::MissedRows { gap: gap.to_string() }.report(&log.source_handle);
             }
             gap::accept_gaps(&mut stored, facts.log_end, recovery.is_refill());
             moments.retain(|moment| matches!(moment, Moment::Catalog(_)));
         } else if has_refill_flag {
             gap::decide_old_rows(&mut stored, OldRows::Send, facts.log_end);
         }
-        let gap = gap::open_gap(&stored, has_refill_flag);
+        let open_gap = gap::open_gap(&stored, has_refill_flag);
         let (questions, asked) = mpsc::channel(1);
         let (answered, answers) = mpsc::channel(1);
         let fields = pipeline.source.outbox_fields().clone();
@@ -208,7 +195,7 @@ impl RowComparison {
             backlog_seen: None,
             handed_over: None,
             is_alert_outdated: true,
-            used_flags: gap::flags_at(&start),
+            used_flags: gap::flags_at(start),
             sweeps_left: None,
             ending: None,
             schedule: rounds::Schedule::new(interval, FIRST_SWEEP_DELAY.min(interval)),
@@ -220,11 +207,22 @@ impl RowComparison {
         comparison.reopen_evidence();
         moments.into_iter().for_each(|moment| comparison.note(moment, None));
         start.history.compared = Some(Arc::clone(comparison.outboxes.store()));
-        if log.begin_stream_or_divert_to_backfill(&start, recovery) {
-            return Ok((Self::default(), true));
+        Self {
+            active: Some(comparison),
+            passing: None,
+            open_gap,
         }
-        let active = Some(comparison);
-        gap.map_or(Ok((Self { active, passing: None }, false)), Err)
+    }
+
+    /// The stream beside a backfill is not compared.
+    ///
+    /// # Errors
+    /// The start position has a gap that no flag has answered.
+    pub fn for_purpose(mut self, purpose: StreamPurpose) -> Result<Self, TableError> {
+        if purpose == StreamPurpose::Backfill {
+            return Ok(Self::default());
+        }
+        self.open_gap.take().map_or(Ok(self), Err)
     }
 
     pub fn is_active(&self) -> bool {

@@ -41,6 +41,19 @@ impl SourceConfig {
         }
     }
 
+    /// Whether the server has no lock for its reader, so that the checkpoint's store must have one.
+    pub fn needs_store_lock(&self) -> bool {
+        matches!(self, Self::Mongodb(_))
+    }
+
+    pub fn has_start_latest(&self) -> bool {
+        match self {
+            Self::Postgres(postgres) => postgres.start == PostgresStart::Latest,
+            Self::Mysql(mysql) => mysql.start == MysqlStart::Latest,
+            Self::Mongodb(mongodb) => mongodb.start == MongodbStart::Latest,
+        }
+    }
+
     /// Makes a start without a checkpoint begin at the oldest log.
     pub fn set_start_to_earliest(&mut self) {
         match self {

@@ -1,15 +1,16 @@
-//! Decides the start position from the checkpoint and the server's binlog state. Does no I/O.
+//! Finds the start position from the checkpoint and the server's binlog state. Does no I/O.
 //!
 //! The server detects only some gaps, and only after the stream has started. So this module checks for all gaps first.
-//! Only the operator or a refill can pass a gap.
 
 use std::sync::Arc;
 
 use tailpost_config::{GtidStart, MysqlStart};
 use tailpost_core::position::{BinlogCoordinates, ByFile, History, LogMark, MysqlBase, MysqlPosition};
-use tailpost_core::report::{Diagnosis, Failure, diagnosis};
+use tailpost_core::report::{Diagnosis, diagnosis};
 use tailpost_gtid::{GtidSet, MariadbGtid, MariadbGtids};
-use tailpost_source::RecoveryOverride;
+use tailpost_source::SourceError;
+use tailpost_source::error::GapKind;
+use tailpost_source::start::WantedPosition;
 
 use super::binlog_mismatch::BinlogMismatch;
 use crate::connection::server::{LogGtids, MysqlServerInfo};
@@ -27,101 +28,69 @@ fn were_purged() -> Diagnosis {
         .with_remedy("add their GTIDs to the start position to skip them; their events are then not sent")
 }
 
-/// The decision where to start reading the binlog.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct MysqlStartPlan {
-    pub(crate) position: MysqlPosition,
-    /// A description of the gap that the operator accepted, if any.
-    pub(crate) gap: Option<Diagnosis>,
+/// The part of the checkpoint's history that holds on this server. The offsets of another server's binlog do not.
+pub(super) fn continue_history(saved: &MysqlPosition, server: &MysqlServerInfo, mut history: History) -> History {
+    if !saved.server.is_same(&server.identity) {
+        history.horizons = history
+            .horizons
+            .map(|horizons| horizons.moved_to_other_log(saved.place.log_coordinates()));
+        if let Some(compared) = &mut history.compared {
+            Arc::make_mut(compared).answered_until = None;
+        }
+    }
+    history
 }
 
-impl MysqlStartPlan {
-    /// The history with which the stream begins. After a gap, nothing is known about the rows before the new position.
-    pub(crate) fn continue_history(
-        &self,
-        saved: &MysqlPosition,
-        mut history: History,
-        recovery: RecoveryOverride,
-    ) -> History {
-        if self.gap.is_some() || recovery.is_refill() {
-            return History::default();
-        }
-        if !saved.server.is_same(&self.position.server) {
-            history.horizons = history
-                .horizons
-                .map(|horizons| horizons.moved_to_other_log(saved.place.log_coordinates()));
-            if let Some(compared) = &mut history.compared {
-                Arc::make_mut(compared).answered_until = None;
-            }
-        }
-        history
+/// Returns the start that applies instead of a checkpoint; `None` if the stream continues after its checkpoint. `is_refused`
+/// says whether the server has refused the last stream's position.
+pub(super) fn replace_checkpoint(
+    wanted: WantedPosition,
+    has_checkpoint: bool,
+    is_refused: bool,
+    configured: &MysqlStart,
+) -> Option<MysqlStart> {
+    match wanted {
+        WantedPosition::LogEnd => Some(MysqlStart::Latest),
+        WantedPosition::Next if is_refused => Some(MysqlStart::Earliest),
+        WantedPosition::Next | WantedPosition::RestOfLog if has_checkpoint => None,
+        WantedPosition::Next | WantedPosition::RestOfLog | WantedPosition::Afresh => Some(configured.clone()),
     }
 }
 
-/// Decides where to start reading. `refused` is the server's error for the previous decision; it is set only with
-/// `--accept-gap`. `start_gtids` is MariaDB's GTID position at the file offset that `start` names.
+/// Returns the position after `saved`. If the server cannot continue there, it adds the gap to `gaps`, and returns the nearest
+/// position behind it.
 ///
 /// # Errors
-/// Fails if the binlog does not match the checkpoint or `start`. The error names the problem and the remedy.
-pub(crate) fn plan_start(
-    saved: Option<&MysqlPosition>,
+/// The server has no such position.
+pub(super) fn find_resume_position(
+    saved: &MysqlPosition,
     server: &MysqlServerInfo,
-    start: &MysqlStart,
-    start_gtids: Option<&MariadbGtids>,
-    recovery: RecoveryOverride,
-    refused: Option<&MysqlError>,
-) -> Result<MysqlStartPlan, MysqlError> {
-    if recovery.refills_up_to_end_of_log() {
-        return Ok(MysqlStartPlan {
-            position: first_start_position(server, &MysqlStart::Latest, None)?,
-            gap: Some("the refill replaces a part of the binlog".into()),
-        });
-    }
-    if let Some(refused) = refused {
-        return Ok(MysqlStartPlan {
-            position: new_position(server, earliest_start_point(server), server.binlog_start()),
-            gap: Some(refused.diagnosis()),
-        });
-    }
-    let aside = recovery == RecoveryOverride::FromSlot && saved.is_some();
-    let Some(saved) = saved.filter(|_| !aside) else {
-        return Ok(MysqlStartPlan {
-            position: first_start_position(server, start, start_gtids)?,
-            gap: aside.then(|| "the checkpoint is set aside because of --from-slot".into()),
-        });
-    };
+    gaps: &mut Vec<SourceError>,
+) -> Result<MysqlPosition, MysqlError> {
     let shortened = without_lost_eventless_transactions(saved, server);
-    match resolve_resume_position(shortened.as_ref().unwrap_or(saved), server) {
-        // Only the server has seen this gap, when it refused to stream.
-        Ok(_) if recovery.is_refill() => Ok(MysqlStartPlan {
-            position: new_position(server, earliest_start_point(server), server.binlog_start()),
-            gap: None,
-        }),
-        Ok(position) => Ok(MysqlStartPlan { position, gap: None }),
-        Err(StartRefusal {
-            error,
-            otherwise: Some(otherwise),
-        }) if recovery.passes_gap() => Ok(MysqlStartPlan {
-            position: *otherwise,
-            gap: Some(error.diagnosis()),
-        }),
-        Err(StartRefusal { error, .. }) => Err(*error),
-    }
+    resolve_resume_position(shortened.as_ref().unwrap_or(saved), server).or_else(|refusal| match refusal.otherwise {
+        Some(behind_gap) => {
+            gaps.push((*refusal.error).into());
+            Ok(*behind_gap)
+        }
+        None => Err(*refusal.error),
+    })
 }
 
-/// Decides where to start if the saved position belongs to a different binlog. The same GTIDs and offsets mean other
-/// transactions there, so after `--accept-gap` everything is read that is not known to be the same. `unread_gtids` is
-/// MariaDB's GTID position at [`BinlogMismatch::unread_from`].
-///
-/// # Errors
-/// Fails unless the operator accepted the gap.
-pub(crate) fn plan_start_after_binlog_mismatch(
+/// Returns the error for a position with transactions or files that this server never had.
+pub(super) fn other_server_error(saved: &MysqlPosition, server: &MysqlServerInfo) -> Option<SourceError> {
+    let mut gaps = Vec::new();
+    find_resume_position(saved, server, &mut gaps).ok()?;
+    gaps.pop().filter(|gap| gap.fault().gap == Some(GapKind::OtherLog))
+}
+
+/// Returns the gap for a saved position that belongs to a different binlog, and the start behind that gap. The same GTIDs and
+/// offsets mean other transactions there, so everything is read that is not known to be the same.
+pub(super) fn explain_binlog_mismatch(
     saved: &MysqlPosition,
     server: &MysqlServerInfo,
     mismatch: BinlogMismatch,
-    unread_gtids: Option<&MariadbGtids>,
-    recovery: RecoveryOverride,
-) -> Result<MysqlStartPlan, MysqlError> {
+) -> (MysqlError, MysqlStart) {
     let start = match &mismatch.unread_from {
         Some(place) => MysqlStart::File {
             file: place.file.to_string(),
@@ -130,17 +99,10 @@ pub(crate) fn plan_start_after_binlog_mismatch(
         None => MysqlStart::Earliest,
     };
     // If a file has only lost its end, the error that names the lost transactions says more.
-    let error = match (&mismatch.unread_from, resolve_resume_position(saved, server)) {
-        (Some(_), Err(refusal)) => *refusal.error,
-        _ => mismatch.into_error(saved),
-    };
-    if !recovery.passes_gap() {
-        return Err(error);
+    match (&mismatch.unread_from, resolve_resume_position(saved, server)) {
+        (Some(_), Err(refusal)) => (*refusal.error, start),
+        _ => (mismatch.into_error(saved), start),
     }
-    Ok(MysqlStartPlan {
-        position: first_start_position(server, &start, unread_gtids)?,
-        gap: Some(error.diagnosis()),
-    })
 }
 
 /// After a failover, the new server may lack the last transactions, such as tailpost's own marks. That is no gap if they
@@ -169,7 +131,7 @@ fn without_lost_eventless_transactions(saved: &MysqlPosition, server: &MysqlServ
     Some(MysqlPosition { base, ..saved.clone() })
 }
 
-/// The reason why reading cannot resume at a position. `otherwise` is the position to use with `--accept-gap`, or
+/// The reason why reading cannot resume at a position. `otherwise` is the nearest position behind the gap, or
 /// `None` if there is none.
 struct StartRefusal {
     error: Box<MysqlError>,
@@ -371,7 +333,8 @@ fn closest_resumable_gtids(done: &MariadbGtids, server: &MysqlServerInfo) -> Mar
     reachable
 }
 
-fn first_start_position(
+/// Returns the position that `start` names. `start_gtids` is MariaDB's GTID position at the file offset in `start`.
+pub(super) fn first_start_position(
     server: &MysqlServerInfo,
     start: &MysqlStart,
     start_gtids: Option<&MariadbGtids>,

@@ -1,6 +1,5 @@
 use std::collections::HashMap;
 
-use tailpost_clients::mysql::MysqlClientError;
 use tailpost_core::position::ComparedOutboxes;
 use tailpost_core::position::ServerIdentity;
 use tailpost_core::report::Failure;
@@ -54,35 +53,25 @@ pub(crate) fn saved(server: &MysqlServerInfo, base: MysqlBase, place: BinlogCoor
     new_position(server, base, place)
 }
 
-fn go(
-    saved: Option<&MysqlPosition>,
-    server: &MysqlServerInfo,
-    recovery: RecoveryOverride,
-) -> Result<MysqlStartPlan, MysqlError> {
-    plan_start(saved, server, &MysqlStart::Earliest, None, recovery, None)
+/// The position after `saved`, or else the gap at which a start without a flag halts.
+fn go(saved: &MysqlPosition, server: &MysqlServerInfo) -> Result<MysqlPosition, SourceError> {
+    let mut gaps = Vec::new();
+    let position = find_resume_position(saved, server, &mut gaps)?;
+    gaps.pop().map_or(Ok(position), Err)
 }
 
 fn begin(server: &MysqlServerInfo, start: &MysqlStart) -> Result<MysqlPosition, String> {
     let start_gtids = "0-1-5".parse().unwrap();
-    let planned = plan_start(None, server, start, Some(&start_gtids), RecoveryOverride::Nothing, None);
-    planned
-        .map(|plan| plan.position)
-        .map_err(|error| error.diagnosis().line())
+    first_start_position(server, start, Some(&start_gtids)).map_err(|error| error.diagnosis().line())
 }
 
-/// Checks that the position is refused with these words. Returns the position to resume from if the operator accepts
-/// the gap.
+/// Checks that the position has a gap with these words. Returns the position behind that gap.
 fn refused(saved: &MysqlPosition, server: &MysqlServerInfo, words: &[&str]) -> MysqlPosition {
-    let error = go(Some(saved), server, RecoveryOverride::Nothing)
-        .unwrap_err()
-        .diagnosis()
-        .line();
+    let error = go(saved, server).unwrap_err().diagnosis().line();
     for word in words {
         assert!(error.contains(word), "{word}: {error}");
     }
-    let accepted = go(Some(saved), server, RecoveryOverride::AcceptGap).unwrap();
-    assert_eq!(accepted.gap.map(|gap| gap.line()), Some(error));
-    accepted.position
+    find_resume_position(saved, server, &mut Vec::new()).unwrap()
 }
 
 #[test]
@@ -190,28 +179,21 @@ fn a_saved_gtid_set_resumes_on_any_server_that_has_it_and_all_later_transactions
         MysqlBase::Gtids(set("A:1-5:blue:1,B:1-4")),
         server.binlog_end(),
     );
-    let plan = go(Some(&position), &server, RecoveryOverride::Nothing).unwrap();
-    assert_eq!((plan.position, plan.gap), (position.clone(), None));
+    assert_eq!(go(&position, &server).unwrap(), position);
     // After a failover it is another server's log.
     let mut other = server.clone();
     other.identity.uuid = Some(B.into());
-    let plan = go(Some(&position), &other, RecoveryOverride::Nothing).unwrap();
-    assert_eq!(plan.position.server, other.identity);
-    assert_eq!(plan.position.base, position.base);
+    let resumed = go(&position, &other).unwrap();
+    assert_eq!(resumed.server, other.identity);
+    assert_eq!(resumed.base, position.base);
     assert_eq!(
-        plan.position.place,
+        resumed.place,
         other.binlog_start(),
         "the saved one was in the other log"
     );
     let mut renamed = server.clone();
     renamed.identity.id = 99;
-    assert_eq!(
-        go(Some(&position), &renamed, RecoveryOverride::Nothing)
-            .unwrap()
-            .position
-            .place,
-        position.place
-    );
+    assert_eq!(go(&position, &renamed).unwrap().place, position.place);
 }
 
 #[test]
@@ -241,10 +223,7 @@ fn resuming_on_mariadb_halts_if_any_one_gtid_domain_is_purged_or_unknown() {
     let server = mariadb("0-1-3,1-1-2", "0-1-9,1-1-4");
     let position = |text: &str| saved(&server, MysqlBase::Mariadb(text.parse().unwrap()), server.binlog_end());
     let good = position("0-1-5,1-1-2");
-    assert_eq!(
-        go(Some(&good), &server, RecoveryOverride::Nothing).unwrap().position,
-        good
-    );
+    assert_eq!(go(&good, &server).unwrap(), good);
     let words = ["transactions up to 0-1-3 are missing", "binlog.000007:4"];
     let then = refused(&position("0-1-2,1-1-4"), &server, &words);
     assert_eq!(then.base, MysqlBase::Mariadb("0-1-3,1-1-4".parse().unwrap()));
@@ -281,10 +260,7 @@ fn a_promoted_mariadb_replica_resumes_from_replicated_gtids_not_in_its_binlog() 
     }
     let position = |text: &str| saved(&server, MysqlBase::Mariadb(text.parse().unwrap()), server.binlog_end());
     let good = position("0-1-5,1-1-2");
-    assert_eq!(
-        go(Some(&good), &server, RecoveryOverride::Nothing).unwrap().position,
-        good
-    );
+    assert_eq!(go(&good, &server).unwrap(), good);
     refused(&position("0-1-4"), &server, &["does not have (0-1-4)"]);
     refused(&position("0-1-6"), &server, &["does not have (0-1-6)"]);
     refused(&position("0-1-5,1-1-1"), &server, &["does not have (1-1-1)"]);
@@ -302,43 +278,26 @@ fn resuming_allows_a_lower_gtid_sequence_from_another_server_in_the_same_domain(
         MysqlBase::Mariadb("0-1-16".parse().unwrap()),
         server.binlog_end(),
     );
-    assert_eq!(
-        go(Some(&position), &server, RecoveryOverride::Nothing)
-            .unwrap()
-            .position,
-        position
-    );
+    assert_eq!(go(&position, &server).unwrap(), position);
     let mut server = mariadb("0-2-5", "0-2-7");
     if let LogGtids::Mariadb { state, .. } = &mut server.gtids {
         state.push("0-1-16".parse().unwrap());
     }
-    assert!(
-        go(Some(&position), &server, RecoveryOverride::Nothing).is_ok(),
-        "the server knows, and refuses"
-    );
+    assert!(go(&position, &server).is_ok(), "the server knows, and refuses");
 }
 
 #[test]
-fn with_the_accept_gap_flag_a_refused_position_continues_at_the_oldest_binlog() {
-    let server = mariadb("0-1-3", "0-1-9");
-    let position = saved(
-        &server,
-        MysqlBase::Mariadb("0-1-5".parse().unwrap()),
-        server.binlog_end(),
-    );
-    let refusal = MysqlError::Client(MysqlClientError::Closed);
-    let start = MysqlStart::Latest;
-    let plan = plan_start(
-        Some(&position),
-        &server,
-        &start,
-        None,
-        RecoveryOverride::AcceptGap,
-        Some(&refusal),
-    )
-    .unwrap();
-    assert_eq!(plan.position.base, MysqlBase::Mariadb("0-1-3".parse().unwrap()));
-    assert_eq!(plan.gap, Some(refusal.diagnosis()));
+fn a_position_that_the_server_has_refused_continues_at_the_oldest_binlog() {
+    let start = replace_checkpoint(WantedPosition::Next, true, true, &MysqlStart::Latest).unwrap();
+    let position = begin(&mariadb("0-1-3", "0-1-9"), &start).unwrap();
+    assert_eq!(position.base, MysqlBase::Mariadb("0-1-3".parse().unwrap()));
+}
+
+#[test]
+fn a_start_that_sets_its_checkpoint_aside_begins_at_the_configured_start() {
+    let start = replace_checkpoint(WantedPosition::Afresh, true, false, &MysqlStart::Earliest).unwrap();
+    let position = begin(&with_gtids("A:1-9", "A:1-7"), &start).unwrap();
+    assert_eq!(position.base, MysqlBase::Gtids(set("A:1-7")));
 }
 
 #[test]
@@ -349,7 +308,7 @@ fn resuming_halts_if_the_binlog_of_a_prepared_transaction_was_purged() {
         MysqlBase::Mariadb("0-1-8".parse().unwrap()),
         server.binlog_end(),
     );
-    assert!(go(Some(&position), &server, RecoveryOverride::Nothing).is_ok());
+    assert!(go(&position, &server).is_ok());
     position.reread = Some(Box::new(tailpost_core::position::RereadFrom {
         base: MysqlBase::Mariadb("0-1-5".parse().unwrap()),
         place: place("binlog.000006", 4),
@@ -362,10 +321,7 @@ fn a_saved_file_position_resumes_only_within_the_binlog_of_the_same_server() {
     let server = server(LogGtids::Off);
     let position = |file: &str, pos| saved(&server, MysqlBase::File(ByFile), place(file, pos));
     let good = position("binlog.000007", 500);
-    assert_eq!(
-        go(Some(&good), &server, RecoveryOverride::Nothing).unwrap().position,
-        good
-    );
+    assert_eq!(go(&good, &server).unwrap(), good);
     let earliest = place("binlog.000007", 4);
     assert_eq!(
         refused(
@@ -405,7 +361,7 @@ fn resuming_from_a_file_offset_beyond_4_gib_is_refused() {
     let then = refused(&position, &server, &["beyond 4 GiB", "gtid_mode"]);
     assert_eq!(then.place, place("binlog.000008", 4));
     server.files.pop();
-    let error = go(Some(&position), &server, RecoveryOverride::AcceptGap).unwrap_err();
+    let error = find_resume_position(&position, &server, &mut Vec::new()).unwrap_err();
     assert!(error.diagnosis().line().contains("FLUSH BINARY LOGS"), "{error}");
 }
 
@@ -419,19 +375,7 @@ fn resuming_halts_if_the_server_does_not_use_the_gtid_kind_of_the_checkpoint() {
     refused(&by_set, &mariadb("", "0-1-1"), &["is MariaDB"]);
     // A file and offset stay valid when GTIDs are turned on.
     let by_file = saved(&gtids, MysqlBase::File(ByFile), place("binlog.000008", 900));
-    assert_eq!(
-        go(Some(&by_file), &gtids, RecoveryOverride::Nothing).unwrap().position,
-        by_file
-    );
-}
-
-#[test]
-fn the_from_slot_flag_ignores_the_checkpoint_and_starts_at_the_oldest_binlog() {
-    let server = with_gtids("A:1-9", "A:1-7");
-    let position = saved(&server, MysqlBase::Gtids(set("A:1-5")), server.binlog_end());
-    let plan = go(Some(&position), &server, RecoveryOverride::FromSlot).unwrap();
-    assert_eq!(plan.position.base, MysqlBase::Gtids(set("A:1-7")));
-    assert!(plan.gap.unwrap().line().contains("set aside"));
+    assert_eq!(go(&by_file, &gtids).unwrap(), by_file);
 }
 
 #[test]
@@ -447,7 +391,7 @@ fn an_unrelated_mariadb_is_refused_or_read_from_its_start_if_the_gap_is_accepted
 }
 
 #[test]
-fn the_history_continues_only_without_a_gap_and_forgets_offsets_of_another_server() {
+fn the_history_forgets_offsets_of_another_server() {
     let here = with_gtids("", "");
     let saved = saved(&here, MysqlBase::Gtids(set("")), place("binlog.000001", 4));
     let compared = ComparedOutboxes {
@@ -458,17 +402,12 @@ fn the_history_continues_only_without_a_gap_and_forgets_offsets_of_another_serve
         compared: Some(Arc::new(compared)),
         ..History::default()
     };
-    let continued = |position: &MysqlPosition, gap: Option<&'static str>| {
-        let plan = MysqlStartPlan {
-            position: position.clone(),
-            gap: gap.map(Into::into),
-        };
-        let history = plan.continue_history(&saved, history.clone(), RecoveryOverride::Nothing);
-        history.compared.map(|compared| compared.answered_until.is_some())
+    let keeps_offset = |saved: &MysqlPosition| {
+        let history = continue_history(saved, &here, history.clone());
+        history.compared.unwrap().answered_until.is_some()
     };
     let mut elsewhere = saved.clone();
     (elsewhere.server.uuid, elsewhere.server.id) = (None, saved.server.id + 1);
-    assert_eq!(continued(&saved, None), Some(true));
-    assert_eq!(continued(&elsewhere, None), Some(false));
-    assert_eq!(continued(&saved, Some("purged")), None);
+    assert!(keeps_offset(&saved));
+    assert!(!keeps_offset(&elsewhere));
 }

@@ -1,27 +1,18 @@
-//! PostgreSQL's rules for a start: whose slot it is, and which gap the operator's flag accepts. This module does no I/O.
+//! PostgreSQL's rules for a start: whose slot it is, and which gap the slots show. This module does no I/O.
 
 use std::collections::BTreeMap;
 
 use tailpost_config::{PostgresStart, SlotKind};
-use tailpost_core::position::{Checkpoint, LogPosition, Lsn, PostgresPosition, SlotIdentity};
-use tailpost_core::report::{Diagnosis, Failure};
-use tailpost_source::ownership::{EarlierRuns, LockHolder, PipelineIdentity};
-use tailpost_source::{OwnershipError, RecoveryOverride};
+use tailpost_core::position::{LogPosition, Lsn, PostgresPosition};
+use tailpost_source::OwnershipError;
+use tailpost_source::ownership::{EarlierRuns, LockHolder};
+use tailpost_source::start::{ReaderPast, ReaderProfile, StartObstacle, WantedStart};
 use tailpost_state::earlier_runs::EarlierRunTrace;
 
-use super::ownership::SlotAdmission;
 use super::setup::{ClusterFacts, check_same_server};
 use crate::connection::control::SlotFacts;
 use crate::error::PostgresError;
 use crate::publication::readers::SlotReader;
-
-/// Judges the traces of a pipeline that has no checkpoint, and would read the slot `own`.
-#[derive(Clone, Copy)]
-pub(super) struct SlotRules<'a> {
-    pub(super) identity: &'a PipelineIdentity,
-    pub(super) own: &'a SlotIdentity,
-    pub(super) server: &'a ClusterFacts,
-}
 
 /// The state of the pipeline's slot, and of the slots that the traces name.
 #[derive(Debug, Default)]
@@ -42,110 +33,80 @@ pub(super) struct KnownPosition {
     is_final: bool,
 }
 
-impl SlotRules<'_> {
-    /// The traces that concern this slot. The server's trace knows the slot's last reader, so it outranks all others.
-    pub(super) fn select_earlier_runs(
-        self,
-        mut traces: Vec<EarlierRunTrace>,
-        mut readers: Vec<SlotReader>,
-    ) -> EarlierRuns {
-        let Self { identity, own, server } = self;
-        let is_in_log = |position: &Checkpoint| match position.log_position() {
-            LogPosition::Postgres(position) => position.system_identifier == server.system_identifier,
-            LogPosition::Mysql(_) | LogPosition::Mongodb(_) => false,
-        };
-        traces.retain(|trace| identity.is_trace_in_own_state_folder(trace) || trace.position().is_none_or(is_in_log));
-        // An upgrade or a restore keeps the comment and loses the slot, so our own trace counts on any server.
-        readers.retain(|reader| {
-            reader.system_identifier == server.system_identifier || reader.pipeline == identity.name()
-        });
-        if let Some(last) = readers.iter().find(|reader| reader.slot() == own.name) {
-            let mut runs = identity.classify_earlier_runs(vec![last.to_earlier_run_trace()], Some(own));
-            // The server's trace has no position.
-            if !runs.own.is_empty() {
-                runs.own.extend(identity.classify_earlier_runs(traces, Some(own)).own);
-            }
-            return runs;
-        }
-        traces.extend(readers.iter().map(SlotReader::to_earlier_run_trace));
-        let mut runs = identity.classify_earlier_runs(traces, Some(own));
-        // An older checkpoint of another pipeline does not name its slot, so it says nothing about ours.
-        runs.alike.retain(|trace| trace.read_by.is_some());
-        runs
-    }
+/// Lists the traces in the publications' comments.
+pub(super) fn traces_on_server(readers: &[SlotReader], pipeline: &str, server: &ClusterFacts) -> Vec<EarlierRunTrace> {
+    // An upgrade or a restore keeps the comment and loses the slot, so our own trace counts on any server.
+    let counts =
+        |reader: &&SlotReader| reader.system_identifier == server.system_identifier || reader.pipeline == pipeline;
+    readers
+        .iter()
+        .filter(counts)
+        .map(SlotReader::to_earlier_run_trace)
+        .collect()
+}
 
-    /// The furthest position that the pipeline's own traces have in this log.
-    pub(super) fn last_known_position(self, runs: &EarlierRuns) -> Option<KnownPosition> {
-        let mut checkpoints = runs.own.iter().filter_map(|trace| trace.checkpoint.as_ref());
-        checkpoints.find_map(|checkpoint| match checkpoint.position.log_position() {
-            LogPosition::Postgres(saved) if check_same_server(saved, self.server).is_ok() => Some(KnownPosition {
-                position: saved.base,
-                is_final: checkpoint.is_final,
-            }),
-            _ => None,
-        })
-    }
+/// The furthest position that the pipeline's own traces have in this log.
+pub(super) fn last_known_position(runs: &EarlierRuns, server: &ClusterFacts) -> Option<KnownPosition> {
+    let mut checkpoints = runs.own.iter().filter_map(|trace| trace.checkpoint.as_ref());
+    checkpoints.find_map(|checkpoint| match checkpoint.position.log_position() {
+        LogPosition::Postgres(saved) if check_same_server(saved, server).is_ok() => Some(KnownPosition {
+            position: saved.base,
+            is_final: checkpoint.is_final,
+        }),
+        _ => None,
+    })
+}
 
-    /// Returns the description of the gap that the operator accepts; `None` if there is no gap.
-    ///
-    /// # Errors
-    /// There is a gap and no `--accept-gap`, or the slot is another pipeline's.
-    pub(super) fn judge_earlier_runs(
+impl SlotEvidence {
+    /// Compares the slots with the traces of a pipeline that has no checkpoint, and would read the slot `name`.
+    pub(super) fn find_obstacle(
         self,
         runs: &EarlierRuns,
-        slots: SlotEvidence,
-        recovery: RecoveryOverride,
-    ) -> Result<Option<Diagnosis>, PostgresError> {
-        match self.find_gap(runs, slots)? {
-            None => Ok(None),
-            Some(gap) if recovery.passes_gap() => Ok(Some(gap.diagnosis())),
-            Some(gap) => Err(gap),
-        }
-    }
-
-    /// Fails for another pipeline's slot, which `--accept-gap` must not take over.
-    fn find_gap(self, runs: &EarlierRuns, slots: SlotEvidence) -> Result<Option<PostgresError>, Box<OwnershipError>> {
-        let name = &self.own.name;
-        let gone = |trace: &EarlierRunTrace| PostgresError::SlotAndCheckpointLost {
-            slot: name.clone(),
-            pipeline: trace.pipeline.clone(),
-            place: trace.place.to_string(),
+        pipeline: &str,
+        name: &str,
+        server: &ClusterFacts,
+    ) -> Option<StartObstacle> {
+        let gap = |error: PostgresError| Some(StartObstacle::Gap(error.into()));
+        let foreign = |error: Box<OwnershipError>| StartObstacle::Foreign(error.into());
+        let gone = |trace: &EarlierRunTrace| {
+            gap(PostgresError::SlotAndCheckpointLost {
+                slot: name.to_owned(),
+                pipeline: trace.pipeline.clone(),
+                place: trace.place.to_string(),
+            })
         };
         if let Some(trace) = runs.own.first() {
-            let Some(slot) = slots.own else {
-                return Ok(Some(gone(trace)));
-            };
+            let Some(slot) = self.own else { return gone(trace) };
             let confirmed = slot.confirmed.unwrap_or_default();
-            let last = self.last_known_position(runs);
-            let passed = last.filter(|last| last.is_final && last.position < confirmed);
-            return Ok(passed.map(|last| PostgresError::SlotAhead {
-                slot: name.clone(),
+            let passed = last_known_position(runs, server).filter(|last| last.is_final && last.position < confirmed)?;
+            return gap(PostgresError::SlotAhead {
+                slot: name.to_owned(),
                 confirmed,
-                saved: last.position,
-            }));
+                saved: passed.position,
+            });
         }
         let mut renamed = None;
         for trace in &runs.alike {
             let Some(read_by) = &trace.read_by else { continue };
             let Some(earlier) = &read_by.file.slot else { continue };
-            if earlier.name != *name {
-                let is_behind = |other: &Option<Lsn>| slots.own.as_ref().is_none_or(|own| own.confirmed > *other);
-                if renamed.is_none() && slots.idle.get(&earlier.name).is_some_and(is_behind) {
-                    renamed = Some(self.identity.renamed_pipeline_error(trace).into());
+            if earlier.name != name {
+                let is_behind = |other: &Option<Lsn>| self.own.as_ref().is_none_or(|own| own.confirmed > *other);
+                if renamed.is_none() && self.idle.get(&earlier.name).is_some_and(is_behind) {
+                    renamed = gap(OwnershipError::renamed_with_slot(trace, &earlier.name).into());
                 }
-            } else if slots.own.is_none() {
-                return Ok(Some(gone(trace)));
+            } else if self.own.is_none() {
+                return gone(trace);
             } else {
-                return Err(Box::new(OwnershipError::SlotOfOther {
-                    slot: name.clone(),
-                    own: self.identity.name().to_owned(),
+                return Some(foreign(Box::new(OwnershipError::SlotOfOther {
+                    slot: name.to_owned(),
+                    own: pipeline.to_owned(),
                     other: trace.pipeline.clone(),
                     selected: read_by.file.selected.clone(),
                     place: trace.place.to_string(),
-                }));
+                })));
             }
         }
-        slots.seen_in_use.map_or(Ok(renamed), Err)
+        self.seen_in_use.map(foreign).or(renamed)
     }
 }
 
@@ -163,7 +124,7 @@ pub(super) struct BusySlot {
 
 impl BusySlot {
     /// The error that makes the pipeline stand by, wait or halt.
-    pub(super) fn into_error(self, identity: &PipelineIdentity, has_checkpoint: bool) -> PostgresError {
+    pub(super) fn into_error(self, own: &ReaderProfile, past: ReaderPast) -> PostgresError {
         let Self {
             slot,
             pid,
@@ -173,12 +134,12 @@ impl BusySlot {
             is_older_self,
         } = self;
         // The identity lock cannot compare wildcards, but the server's trace has the patterns themselves.
-        let is_apart = |reader: &SlotReader| !reader.read_by.file.selected.overlaps(identity.selected_patterns());
+        let is_apart = |reader: &SlotReader| !reader.read_by.file.selected.overlaps(&own.patterns);
         if holder == LockHolder::Similar && last_reader.as_ref().is_some_and(is_apart) {
             holder = LockHolder::OtherScope;
         }
         let is_vouched_for = match holder {
-            LockHolder::Similar => identity.owns_similar_reader(has_checkpoint),
+            LockHolder::Similar => past.owns_similar_reader,
             _ => is_older_self,
         };
         let other = match (holder, application) {
@@ -189,12 +150,12 @@ impl BusySlot {
                 return PostgresError::SlotActive { slot, pid };
             }
             (LockHolder::OtherScope, _) => "another pipeline with the same name and other events".to_owned(),
-            (LockHolder::OtherName, _) => match last_reader.filter(|reader| reader.pipeline != identity.name()) {
+            (LockHolder::OtherName, _) => match last_reader.filter(|reader| reader.pipeline != own.name) {
                 Some(reader) => format!("pipeline `{}`", reader.pipeline),
                 None => "a pipeline with another name".to_owned(),
             },
         };
-        let own = identity.name().to_owned();
+        let own = own.name.clone();
         Box::new(OwnershipError::SlotReadByOther { slot, own, other, pid }).into()
     }
 }
@@ -204,35 +165,16 @@ impl BusySlot {
 pub(super) fn start_in_slot(
     start: PostgresStart,
     confirmed: Option<Lsn>,
-    admission: &SlotAdmission,
+    wanted: &WantedStart,
 ) -> Option<PostgresStart> {
-    let has_run = admission.has_run.is_some();
+    let has_run = !wanted.runs.own.is_empty();
     let follows_slot = match start {
         PostgresStart::Lsn(start) => has_run && Some(start) < confirmed,
-        // If the flag answers a halt or confirms a narrower file, it does not also skip the slot's events.
-        PostgresStart::Latest if admission.approved_start.recovery == RecoveryOverride::AcceptGap => {
-            has_run && (admission.gap.is_some() || admission.approved_start.has_removed_patterns())
-        }
+        PostgresStart::Latest if wanted.may_skip_slot => false,
         PostgresStart::Latest if !has_run => return None,
         PostgresStart::Latest | PostgresStart::Earliest => true,
     };
     Some(if follows_slot { PostgresStart::Earliest } else { start })
-}
-
-/// Describes the gap that the operator's flag accepts in a start whose plan has no gap.
-pub(super) fn describe_accepted_gap(admission: &SlotAdmission, skips_slot: bool) -> Option<Diagnosis> {
-    admission
-        .gap
-        .clone()
-        .or_else(|| match admission.approved_start.recovery {
-            RecoveryOverride::FromSlot => {
-                Some("--from-slot: the checkpoint is set aside, and reading starts at the slot's position".into())
-            }
-            RecoveryOverride::AcceptGap => {
-                skips_slot.then(|| "`start: latest` skips the events that the slot holds".into())
-            }
-            RecoveryOverride::Nothing | RecoveryOverride::RefillFlag | RecoveryOverride::Refill { .. } => None,
-        })
 }
 
 /// Moves a temporary reader forward to its slot's position `confirmed`, if the reader does not need the log in between.

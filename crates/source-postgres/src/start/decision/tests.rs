@@ -1,10 +1,16 @@
 //! The decision about a start without a checkpoint.
 
-use RecoveryOverride::{AcceptGap, Nothing};
+use tailpost_core::position::RecoveryFlag;
 use tailpost_source::ownership::testing::{Edit, NAME, OTHER_EVENTS, SLOT, Starter, TOPIC, halt_name, trace_of};
+use tailpost_source::start::LoadedPast;
 
 use super::*;
 use crate::start::setup::tests::{server, slot};
+
+type Flag = Option<RecoveryFlag>;
+
+const NO_FLAG: Flag = None;
+const ACCEPT_GAP: Flag = Some(RecoveryFlag::AcceptGap);
 
 fn slot_at(confirmed: u64) -> SlotFacts {
     SlotFacts {
@@ -22,45 +28,58 @@ fn slots(own: Option<u64>) -> SlotEvidence {
     }
 }
 
+fn past(starter: &Starter, traces: Vec<EarlierRunTrace>, readers: &[SlotReader], slots: SlotEvidence) -> LoadedPast {
+    let (name, own) = (&starter.identity.profile().name, starter.slot.as_ref().unwrap());
+    let on_server = traces_on_server(readers, name, &server());
+    let runs = starter.identity.classify_earlier_runs(traces, on_server, Some(own));
+    LoadedPast {
+        obstacle: slots.find_obstacle(&runs, name, &own.name, &server()),
+        runs,
+        has_slots: true,
+        ..LoadedPast::default()
+    }
+}
+
 fn outcome(starter: &Starter, traces: Vec<EarlierRunTrace>, readers: Vec<SlotReader>, slots: SlotEvidence) -> String {
-    let rules = SlotRules {
-        identity: &starter.identity,
-        own: starter.slot.as_ref().unwrap(),
-        server: &server(),
-    };
-    let runs = rules.select_earlier_runs(traces, readers);
-    let start = starter.start(None, &runs).map_err(PostgresError::from);
-    match start.and_then(|start| rules.judge_earlier_runs(&runs, slots, start.recovery)) {
+    match starter
+        .choose(past(starter, traces, &readers, slots))
+        .map(|terms| terms.wanted)
+    {
         Err(error) => halt_name(error),
-        Ok(Some(_)) => "accepts a gap".to_owned(),
-        Ok(None) if runs.own.is_empty() => "first start".to_owned(),
-        Ok(None) => "continues".to_owned(),
+        Ok(wanted) if !wanted.is_first_start => "accepts a gap".to_owned(),
+        Ok(wanted) if wanted.has_no_past() => "first start".to_owned(),
+        Ok(_) => "continues".to_owned(),
     }
 }
 
 #[test]
 fn a_trace_decides_whether_a_start_is_the_first_continues_or_halts() {
-    let cases: &[(&[Edit], Option<u64>, RecoveryOverride, &str)] = &[
-        (&[], Some(100), Nothing, "continues"),
-        (&[], Some(101), Nothing, "SlotAhead"),
-        (&[], Some(101), AcceptGap, "accepts a gap"),
-        (&[], None, Nothing, "SlotAndCheckpointLost"),
-        (&[], None, AcceptGap, "accepts a gap"),
-        (&[SLOT], None, Nothing, "OtherSlot"),
-        (&[OTHER_EVENTS], Some(100), Nothing, "OtherScope"),
-        (&[NAME], Some(100), Nothing, "SlotOfOther"),
-        (&[NAME], Some(100), AcceptGap, "SlotOfOther"),
-        (&[NAME, OTHER_EVENTS, TOPIC], Some(100), Nothing, "SlotOfOther"),
-        (&[NAME], None, Nothing, "SlotAndCheckpointLost"),
-        (&[NAME, SLOT], None, Nothing, "Renamed"),
-        (&[NAME, SLOT], Some(101), Nothing, "Renamed"),
-        (&[NAME, SLOT], None, AcceptGap, "accepts a gap"),
-        (&[NAME, SLOT], Some(100), Nothing, "first start"),
-        (&[NAME, SLOT, TOPIC], None, Nothing, "first start"),
-        (&[NAME, SLOT, OTHER_EVENTS], None, Nothing, "first start"),
+    let cases: &[(&[Edit], Option<u64>, Flag, &str)] = &[
+        (&[], Some(100), NO_FLAG, "continues"),
+        (&[], Some(101), NO_FLAG, "SlotAhead"),
+        (&[], Some(101), ACCEPT_GAP, "accepts a gap"),
+        (&[], None, NO_FLAG, "SlotAndCheckpointLost"),
+        (&[], None, ACCEPT_GAP, "accepts a gap"),
+        (&[SLOT], None, NO_FLAG, "OtherSlot"),
+        (&[OTHER_EVENTS], Some(100), NO_FLAG, "OtherScope"),
+        (&[NAME], Some(100), NO_FLAG, "SlotOfOther"),
+        (&[NAME], Some(100), ACCEPT_GAP, "SlotOfOther"),
+        (&[NAME, OTHER_EVENTS, TOPIC], Some(100), NO_FLAG, "SlotOfOther"),
+        (&[NAME], None, NO_FLAG, "SlotAndCheckpointLost"),
+        (&[NAME, SLOT], None, NO_FLAG, "Renamed"),
+        (&[NAME, SLOT], Some(101), NO_FLAG, "Renamed"),
+        (&[NAME, SLOT], None, ACCEPT_GAP, "accepts a gap"),
+        (&[NAME, SLOT], Some(100), NO_FLAG, "first start"),
+        (&[NAME, SLOT, TOPIC], None, NO_FLAG, "first start"),
+        (&[NAME, SLOT, OTHER_EVENTS], None, NO_FLAG, "first start"),
     ];
     for case @ &(edits, own, flag, expected) in cases {
-        let found = outcome(&Starter::new(edits, flag), vec![trace_of(&[])], vec![], slots(own));
+        let found = outcome(
+            &Starter::with_flag(edits, flag),
+            vec![trace_of(&[])],
+            vec![],
+            slots(own),
+        );
         assert_eq!(found, expected, "{case:?}");
     }
 }
@@ -69,13 +88,13 @@ fn a_trace_decides_whether_a_start_is_the_first_continues_or_halts() {
 fn a_slot_may_be_ahead_of_the_trace_of_a_killed_run() {
     let mut trace = trace_of(&[]);
     trace.checkpoint.as_mut().unwrap().is_final = false;
-    let starter = Starter::new(&[], Nothing);
+    let starter = Starter::with_flag(&[], NO_FLAG);
     assert_eq!(outcome(&starter, vec![trace], vec![], slots(Some(101))), "continues");
 }
 
 #[test]
 fn a_running_pipeline_or_a_sibling_was_not_renamed() {
-    let starter = Starter::new(&[NAME, SLOT], Nothing);
+    let starter = Starter::with_flag(&[NAME, SLOT], NO_FLAG);
     let sibling = trace_of(&[("name: orders", "name: sibling")]);
     for (trace, slots) in [(trace_of(&[]), SlotEvidence::default()), (sibling, slots(None))] {
         assert_eq!(outcome(&starter, vec![trace], vec![], slots), "first start");
@@ -84,7 +103,7 @@ fn a_running_pipeline_or_a_sibling_was_not_renamed() {
 
 #[test]
 fn a_slot_without_a_trace_is_taken_unless_another_pipeline_was_seen_reading_it() {
-    let starter = Starter::new(&[], AcceptGap);
+    let starter = Starter::with_flag(&[], ACCEPT_GAP);
     assert_eq!(outcome(&starter, vec![], vec![], slots(Some(100))), "first start");
     let mut seen = slots(Some(100));
     seen.seen_in_use = Some(Box::new(OwnershipError::SlotSeenInUse {
@@ -96,7 +115,7 @@ fn a_slot_without_a_trace_is_taken_unless_another_pipeline_was_seen_reading_it()
 
 #[test]
 fn the_last_reader_on_this_server_outranks_the_state_folder() {
-    let starter = Starter::new(&[], Nothing);
+    let starter = Starter::with_flag(&[], NO_FLAG);
     for case @ (name, server, expected) in [
         ("orders", 7, "continues"),
         ("second", 7, "SlotOfOther"),
@@ -115,22 +134,17 @@ fn the_last_reader_on_this_server_outranks_the_state_folder() {
 fn start_latest_skips_a_readable_slot_only_if_accept_gap_has_no_other_use() {
     use PostgresStart::{Earliest, Latest};
     for case @ (flag, has_run, has_gap, expected) in [
-        (Nothing, false, false, None),
-        (Nothing, true, false, Some(Earliest)),
-        (AcceptGap, false, false, Some(Latest)),
-        (AcceptGap, true, false, Some(Latest)),
-        (AcceptGap, true, true, Some(Earliest)),
+        (NO_FLAG, false, false, None),
+        (NO_FLAG, true, false, Some(Earliest)),
+        (ACCEPT_GAP, false, false, Some(Latest)),
+        (ACCEPT_GAP, true, false, Some(Latest)),
+        (ACCEPT_GAP, true, true, Some(Earliest)),
     ] {
-        let admission = SlotAdmission {
-            approved_start: Starter::new(&[], flag).start(None, &EarlierRuns::default()).unwrap(),
-            has_run: has_run.then(String::new),
-            reached: None,
-            gap: has_gap.then(Default::default),
-            seen: Default::default(),
-            selected: None,
-            outboxes: Default::default(),
-        };
-        assert_eq!(start_in_slot(Latest, Some(Lsn(100)), &admission), expected, "{case:?}");
+        let starter = Starter::with_flag(&[], flag);
+        let traces = Vec::from_iter(has_run.then(|| trace_of(&[])));
+        let slots = slots(Some(if has_gap { 101 } else { 100 }));
+        let wanted = starter.choose(past(&starter, traces, &[], slots)).unwrap().wanted;
+        assert_eq!(start_in_slot(Latest, Some(Lsn(100)), &wanted), expected, "{case:?}");
     }
 }
 
@@ -178,14 +192,14 @@ fn a_common_fallback_topic_is_no_sign_of_a_rename_if_both_pipelines_have_their_o
     ];
     for case @ &(before, now, expected) in cases {
         let traces = vec![trace_of(&[before])];
-        let found = outcome(&Starter::new(now, Nothing), traces, vec![], slots(None));
+        let found = outcome(&Starter::with_flag(now, NO_FLAG), traces, vec![], slots(None));
         assert_eq!(found, expected, "{case:?}");
     }
 }
 
 #[test]
 fn a_pipeline_stands_by_for_itself_waits_for_an_unknown_reader_and_halts_for_another_pipeline() {
-    let identity = Starter::new(&[], Nothing).identity;
+    let identity = Starter::with_flag(&[], NO_FLAG).identity;
     for case @ (holder, is_older_self, expected) in [
         (LockHolder::SamePipeline, false, "SlotActive"),
         (LockHolder::Unknown, true, "SlotActive"),
@@ -202,6 +216,10 @@ fn a_pipeline_stands_by_for_itself_waits_for_an_unknown_reader_and_halts_for_ano
             last_reader: None,
             is_older_self,
         };
-        assert_eq!(halt_name(busy.into_error(&identity, false)), expected, "{case:?}");
+        assert_eq!(
+            halt_name(busy.into_error(identity.profile(), ReaderPast::default())),
+            expected,
+            "{case:?}"
+        );
     }
 }

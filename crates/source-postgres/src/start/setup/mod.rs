@@ -1,12 +1,12 @@
-//! Decides where the stream starts, by comparing the checkpoint, the slot and the server. This module does no I/O.
+//! Finds where the stream starts, by comparing the checkpoint, the slot and the server. This module does no I/O.
 //!
 //! The server does not report that a slot was recreated or advanced: START_REPLICATION accepts any LSN and silently
-//! skips the missing log. So tailpost checks first, and only the operator or a refill can pass a gap.
+//! skips the missing log. So tailpost looks for each gap first.
 
 use tailpost_config::PostgresStart;
 use tailpost_core::position::{History, Landmark, Lsn, PostgresPosition};
-use tailpost_core::report::{Diagnosis, Failure};
-use tailpost_source::RecoveryOverride;
+use tailpost_source::SourceError;
+use tailpost_source::start::WantedPosition;
 
 use super::timeline::{TimelineHistory, convert_to_server_timeline};
 use crate::connection::control::{SLOTS_FOLLOW, SlotFacts};
@@ -23,20 +23,13 @@ pub(crate) struct ClusterFacts {
     pub(crate) history: Result<TimelineHistory, String>,
 }
 
-/// The decision on how to start the stream.
+/// The way to start the stream.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum PostgresStartPlan {
-    /// The slot exists, so start at this position. `gap` describes a gap that the operator accepted.
-    Resume {
-        position: PostgresPosition,
-        gap: Option<Diagnosis>,
-    },
+    /// The slot exists, so start at this position.
+    Resume(PostgresPosition),
     /// Create the slot, after dropping an unusable one if `drop_first` is set. Events before `from` are skipped.
-    CreateSlot {
-        drop_first: bool,
-        from: Lsn,
-        gap: Option<Diagnosis>,
-    },
+    CreateSlot { drop_first: bool, from: Lsn },
 }
 
 /// The pipeline's settings that decide where the stream starts.
@@ -46,36 +39,31 @@ pub(crate) struct StartSettings<'a> {
     pub(crate) database: &'a str,
     pub(crate) create: bool,
     pub(crate) start: PostgresStart,
-    pub(crate) recovery: RecoveryOverride,
-    /// Why an earlier stream did not recognise the log; `None` if none has refused it.
-    pub(crate) refused: Option<&'a str>,
+    pub(crate) position: WantedPosition,
+    /// Whether a new slot may begin later than `start`.
+    pub(crate) is_recovery: bool,
+    /// Whether an earlier stream did not recognise the log.
+    pub(crate) is_refused: bool,
     /// Advice on how to make the slot survive a promotion. It depends on the server's version.
     pub(crate) how_to_keep_slots: &'static str,
 }
 
+/// Adds each gap after `saved` to `gaps`, and returns the nearest start behind them.
+///
 /// # Errors
-/// The checkpoint, the slot and the server do not agree. Each error names the problem and the remedy.
+/// The server or its slot cannot be read, whatever gap the operator accepts. Each error names the problem and the remedy.
 pub(crate) fn plan_start(
     saved: Option<&PostgresPosition>,
     server: &ClusterFacts,
     slot: Option<&SlotFacts>,
     wanted: StartSettings<'_>,
+    gaps: &mut Vec<SourceError>,
 ) -> Result<PostgresStartPlan, PostgresError> {
-    let saved = saved.filter(|_| wanted.recovery != RecoveryOverride::FromSlot);
-    if wanted.recovery.is_refill() && saved.is_some_and(|saved| check_same_server(saved, server).is_err()) {
+    if wanted.position.follows_refill() && saved.is_some_and(|saved| check_same_server(saved, server).is_err()) {
         let start = PostgresStart::Earliest;
-        return plan_start(None, server, slot, StartSettings { start, ..wanted });
+        return plan_start(None, server, slot, StartSettings { start, ..wanted }, gaps);
     }
-    // If the start may pass a gap, the error that would have stopped it becomes the gap's description.
-    let unless_accepted = |error: PostgresError| {
-        if wanted.recovery.passes_gap() {
-            Ok(Some(error.diagnosis()))
-        } else {
-            Err(error)
-        }
-    };
-    if let (None, PostgresStart::Lsn(start), RecoveryOverride::Nothing | RecoveryOverride::AcceptGap) =
-        (saved, wanted.start, wanted.recovery)
+    if let (None, PostgresStart::Lsn(start), WantedPosition::Next) = (saved, wanted.start, wanted.position)
         && start > server.log_end
     {
         return Err(PostgresError::StartTooLate {
@@ -83,7 +71,6 @@ pub(crate) fn plan_start(
             end: server.log_end,
         });
     }
-    let mut gap = None;
     // The earliest LSN to resume from after an accepted gap. The log before it is already processed.
     let mut done = Lsn::ZERO;
     let mut carried = None;
@@ -98,24 +85,21 @@ pub(crate) fn plan_start(
                 if let PostgresError::PastSwitchPoint { resume, .. } = error {
                     done = resume;
                 }
-                gap = unless_accepted(error)?;
+                gaps.push(error.into());
             }
         }
     }
     let promoted = saved.filter(|saved| saved.timeline != server.timeline);
     if let Some(error) = promoted.and_then(|saved| unsynchronised_slot_error(saved, server, slot, wanted)) {
-        let drop_first = slot.is_some();
-        let gap = unless_accepted(error)?;
-        return plan_new_slot(saved, server, wanted, drop_first, gap);
+        gaps.push(error.into());
+        return plan_new_slot(saved, server, wanted, slot.is_some());
     }
     let Some(slot) = slot else {
         if let Some(saved) = saved {
-            gap = unless_accepted(PostgresError::SlotLost {
-                slot: wanted.slot.to_owned(),
-                saved: Box::new(saved.clone()),
-            })?;
+            let (slot, saved) = (wanted.slot.to_owned(), Box::new(saved.clone()));
+            gaps.push(PostgresError::SlotLost { slot, saved }.into());
         }
-        return plan_new_slot(saved, server, wanted, false, gap);
+        return plan_new_slot(saved, server, wanted, false);
     };
     check_slot_kind(slot, wanted)?;
     if let Some(reason) = slot.invalidation_cause() {
@@ -123,29 +107,25 @@ pub(crate) fn plan_start(
             slot: wanted.slot.to_owned(),
             reason,
         };
-        let gap = unless_accepted(error)?;
-        return plan_new_slot(saved, server, wanted, true, gap);
+        gaps.push(error.into());
+        return plan_new_slot(saved, server, wanted, true);
     }
     let confirmed = slot.confirmed.unwrap_or(Lsn::ZERO);
     let at = |base| PostgresPosition {
         landmark: Some(log_identity_marker_at_start(base, confirmed, slot.seen_us)),
         ..PostgresPosition::at_lsn(server.system_identifier, server.timeline, base)
     };
-    let refused = wanted.refused.filter(|_| wanted.recovery.passes_gap());
-    let position = match (carried, refused) {
-        // The checkpoint does not fit the server's timeline, and the operator accepted the gap.
-        (None, _) if saved.is_some() => at(confirmed.max(done)),
-        (None, _) => at(start_lsn_without_checkpoint(server, confirmed, wanted)?),
-        (Some(_), Some(refused)) => {
-            gap = Some(refused.to_owned().into());
-            at(confirmed)
-        }
-        (Some(carried), None) => match (
+    let position = match carried {
+        // The checkpoint does not fit the server's timeline.
+        None if saved.is_some() => at(confirmed.max(done)),
+        None => at(start_lsn_without_checkpoint(server, confirmed, wanted)?),
+        Some(_) if wanted.is_refused => at(confirmed),
+        Some(carried) => match (
             check_checkpoint_in_slot_range(&carried, server, confirmed, wanted),
             carried.landmark,
         ) {
             (Err(error), _) => {
-                gap = unless_accepted(error)?;
+                gaps.push(error.into());
                 at(confirmed)
             }
             (Ok(()), Some(_)) => carried,
@@ -155,21 +135,14 @@ pub(crate) fn plan_start(
             },
         },
     };
-    Ok(PostgresStartPlan::Resume { position, gap })
+    Ok(PostgresStartPlan::Resume(position))
 }
 
 impl PostgresStartPlan {
-    /// The history with which the stream begins. After a gap, nothing is known about the rows before the new position.
-    pub(crate) fn continue_history(
-        &self,
-        saved: &PostgresPosition,
-        mut history: History,
-        recovery: RecoveryOverride,
-    ) -> History {
+    /// The part of the checkpoint's history that holds in the log of this start.
+    pub(crate) fn continue_history(&self, saved: &PostgresPosition, mut history: History) -> History {
         match self {
-            Self::Resume { position, gap: None }
-                if position.system_identifier == saved.system_identifier && recovery != RecoveryOverride::FromSlot =>
-            {
+            Self::Resume(position) if position.system_identifier == saved.system_identifier => {
                 if position.timeline != saved.timeline {
                     history.horizons = history
                         .horizons
@@ -198,7 +171,7 @@ fn start_lsn_without_checkpoint(
     wanted: StartSettings<'_>,
 ) -> Result<Lsn, PostgresError> {
     // `--from-slot` starts at the slot's position, whatever `start` says in the pipeline file.
-    if wanted.recovery == RecoveryOverride::FromSlot {
+    if wanted.position == WantedPosition::Afresh {
         return Ok(confirmed);
     }
     match wanted.start {
@@ -255,7 +228,6 @@ fn plan_new_slot(
     server: &ClusterFacts,
     wanted: StartSettings<'_>,
     drop_first: bool,
-    gap: Option<Diagnosis>,
 ) -> Result<PostgresStartPlan, PostgresError> {
     if !wanted.create && !drop_first {
         return Err(PostgresError::SlotMissing {
@@ -265,7 +237,6 @@ fn plan_new_slot(
     Ok(PostgresStartPlan::CreateSlot {
         drop_first,
         from: new_slot_start_lsn(saved, server, wanted)?,
-        gap,
     })
 }
 
@@ -310,7 +281,7 @@ fn new_slot_start_lsn(
     wanted: StartSettings<'_>,
 ) -> Result<Lsn, PostgresError> {
     match wanted.start {
-        PostgresStart::Lsn(start) if saved.is_none() && wanted.recovery == RecoveryOverride::Nothing => {
+        PostgresStart::Lsn(start) if saved.is_none() && !wanted.is_recovery => {
             if start < server.log_end {
                 return Err(PostgresError::StartTooEarly {
                     slot: wanted.slot.to_owned(),

@@ -53,21 +53,59 @@ fn promoted(switch_point: u64) -> ClusterFacts {
     }
 }
 
-fn wanted(recovery: RecoveryOverride) -> StartSettings<'static> {
+fn wanted() -> StartSettings<'static> {
     StartSettings {
         slot: "s",
         database: "shop",
         create: true,
         start: PostgresStart::Earliest,
-        recovery,
+        position: WantedPosition::Next,
+        is_recovery: false,
+        is_refused: false,
         how_to_keep_slots: "make it with failover",
-        refused: None,
     }
 }
 
-fn base_of(plan: Result<PostgresStartPlan, PostgresError>) -> (u64, bool) {
-    match plan.expect("a plan") {
-        PostgresStartPlan::Resume { position, gap } => (position.base.0, gap.is_some()),
+/// The settings of a start that sets its checkpoint aside.
+fn afresh() -> StartSettings<'static> {
+    StartSettings {
+        position: WantedPosition::Afresh,
+        is_recovery: true,
+        ..wanted()
+    }
+}
+
+/// The answer about a start: the gaps, and the plan behind them.
+struct Answer {
+    gaps: Vec<SourceError>,
+    plan: Result<PostgresStartPlan, PostgresError>,
+}
+
+fn ask(
+    saved: Option<&PostgresPosition>,
+    server: &ClusterFacts,
+    slot: Option<&SlotFacts>,
+    wanted: StartSettings<'_>,
+) -> Answer {
+    let mut gaps = Vec::new();
+    let plan = plan_start(saved, server, slot, wanted, &mut gaps);
+    Answer { gaps, plan }
+}
+
+impl Answer {
+    /// The plan of a start without a gap, or else the error at which a start without a flag halts.
+    fn unless_gap(self) -> Result<PostgresStartPlan, PostgresError> {
+        match self.gaps.into_iter().next() {
+            Some(gap) => Err(gap.into_own().unwrap()),
+            None => self.plan,
+        }
+    }
+}
+
+/// The LSN at which the stream begins, and whether a gap lies before it.
+fn base_of(answer: Answer) -> (u64, bool) {
+    match answer.plan.expect("a plan") {
+        PostgresStartPlan::Resume(position) => (position.base.0, !answer.gaps.is_empty()),
         PostgresStartPlan::CreateSlot { .. } => panic!("the slot is there"),
     }
 }
@@ -75,50 +113,28 @@ fn base_of(plan: Result<PostgresStartPlan, PostgresError>) -> (u64, bool) {
 #[test]
 fn reading_starts_at_the_checkpoint_if_the_slot_is_behind_it() {
     assert_eq!(
-        base_of(plan_start(
-            Some(&saved(150)),
-            &server(),
-            Some(&slot()),
-            wanted(RecoveryOverride::Nothing)
-        )),
+        base_of(ask(Some(&saved(150)), &server(), Some(&slot()), wanted())),
         (150, false)
     );
 }
 
 #[test]
 fn without_a_checkpoint_reading_starts_at_the_slot_position() {
-    assert_eq!(
-        base_of(plan_start(
-            None,
-            &server(),
-            Some(&slot()),
-            wanted(RecoveryOverride::Nothing)
-        )),
-        (100, false)
-    );
+    assert_eq!(base_of(ask(None, &server(), Some(&slot()), wanted())), (100, false));
 }
 
 #[test]
 fn a_slot_ahead_of_the_checkpoint_halts_until_the_gap_is_accepted() {
-    let error = plan_start(
-        Some(&saved(99)),
-        &server(),
-        Some(&slot()),
-        wanted(RecoveryOverride::Nothing),
-    )
-    .expect_err("a gap");
+    let error = ask(Some(&saved(99)), &server(), Some(&slot()), wanted())
+        .unless_gap()
+        .expect_err("a gap");
     let text = error.diagnosis().line();
     assert!(
         text.contains("0/64") && text.contains("0/63") && text.contains("--accept-gap"),
         "{text}"
     );
     assert_eq!(
-        base_of(plan_start(
-            Some(&saved(99)),
-            &server(),
-            Some(&slot()),
-            wanted(RecoveryOverride::AcceptGap)
-        )),
+        base_of(ask(Some(&saved(99)), &server(), Some(&slot()), wanted())),
         (100, true)
     );
 }
@@ -126,15 +142,14 @@ fn a_slot_ahead_of_the_checkpoint_halts_until_the_gap_is_accepted() {
 #[test]
 fn a_missing_slot_halts_with_a_checkpoint_and_is_created_without_one() {
     assert!(matches!(
-        plan_start(Some(&saved(99)), &server(), None, wanted(RecoveryOverride::Nothing)),
+        ask(Some(&saved(99)), &server(), None, wanted()).unless_gap(),
         Err(PostgresError::SlotLost { .. })
     ));
     assert_eq!(
-        plan_start(None, &server(), None, wanted(RecoveryOverride::Nothing)).expect("a plan"),
+        ask(None, &server(), None, wanted()).unless_gap().expect("a plan"),
         PostgresStartPlan::CreateSlot {
             drop_first: false,
-            from: Lsn::ZERO,
-            gap: None
+            from: Lsn::ZERO
         }
     );
 }
@@ -145,19 +160,11 @@ fn a_checkpoint_of_another_server_is_refused_even_with_the_accept_gap_flag() {
         system_identifier: 8,
         ..server()
     };
-    for recovery in [RecoveryOverride::Nothing, RecoveryOverride::AcceptGap] {
-        let error = plan_start(Some(&saved(150)), &other, Some(&slot()), wanted(recovery)).expect_err("another server");
-        assert!(error.diagnosis().line().contains("--from-slot"), "{error}");
-    }
-    assert_eq!(
-        base_of(plan_start(
-            Some(&saved(150)),
-            &other,
-            Some(&slot()),
-            wanted(RecoveryOverride::FromSlot)
-        )),
-        (100, false)
-    );
+    let error = ask(Some(&saved(150)), &other, Some(&slot()), wanted())
+        .plan
+        .expect_err("another server");
+    assert!(error.diagnosis().line().contains("--from-slot"), "{error}");
+    assert_eq!(base_of(ask(None, &other, Some(&slot()), afresh())), (100, false));
 }
 
 #[test]
@@ -165,7 +172,8 @@ fn a_physical_temporary_two_phase_wrong_plugin_or_wrong_database_slot_is_refused
     let of = |change: fn(&mut SlotFacts)| {
         let mut slot = slot();
         change(&mut slot);
-        plan_start(None, &server(), Some(&slot), wanted(RecoveryOverride::AcceptGap))
+        ask(None, &server(), Some(&slot), wanted())
+            .plan
             .expect_err("another kind")
             .diagnosis()
             .line()
@@ -183,56 +191,41 @@ fn an_invalidated_slot_gives_an_error_with_the_reason() {
         wal_status: Some("lost".to_owned()),
         ..slot()
     };
-    let error = plan_start(
-        Some(&saved(150)),
-        &server(),
-        Some(&lost),
-        wanted(RecoveryOverride::Nothing),
-    )
-    .expect_err("lost");
+    let error = ask(Some(&saved(150)), &server(), Some(&lost), wanted())
+        .unless_gap()
+        .expect_err("lost");
     assert!(error.diagnosis().line().contains("wal_status is lost"), "{error}");
     let reason = SlotFacts {
         invalidation_reason: Some("idle_timeout".to_owned()),
         ..slot()
     };
-    let error = plan_start(None, &server(), Some(&reason), wanted(RecoveryOverride::Nothing)).expect_err("lost");
+    let error = ask(None, &server(), Some(&reason), wanted())
+        .unless_gap()
+        .expect_err("lost");
     assert!(error.diagnosis().line().contains("idle_timeout"), "{error}");
 }
 
 #[test]
 fn a_checkpoint_beyond_the_end_of_the_wal_fails_the_start() {
     assert!(matches!(
-        plan_start(
-            Some(&saved(2000)),
-            &server(),
-            Some(&slot()),
-            wanted(RecoveryOverride::Nothing)
-        ),
+        ask(Some(&saved(2000)), &server(), Some(&slot()), wanted()).unless_gap(),
         Err(PostgresError::BeyondLog { .. })
     ));
 }
 
 #[test]
 fn the_start_setting_applies_only_without_a_checkpoint() {
-    let at = |start| StartSettings {
-        start,
-        ..wanted(RecoveryOverride::Nothing)
-    };
+    let at = |start| StartSettings { start, ..wanted() };
     assert_eq!(
-        base_of(plan_start(None, &server(), Some(&slot()), at(PostgresStart::Latest))),
+        base_of(ask(None, &server(), Some(&slot()), at(PostgresStart::Latest))),
         (1000, false)
     );
     assert_eq!(
-        base_of(plan_start(
-            None,
-            &server(),
-            Some(&slot()),
-            at(PostgresStart::Lsn(Lsn(500)))
-        )),
+        base_of(ask(None, &server(), Some(&slot()), at(PostgresStart::Lsn(Lsn(500))))),
         (500, false)
     );
     assert_eq!(
-        base_of(plan_start(
+        base_of(ask(
             Some(&saved(150)),
             &server(),
             Some(&slot()),
@@ -241,7 +234,7 @@ fn the_start_setting_applies_only_without_a_checkpoint() {
         (150, false)
     );
     assert!(matches!(
-        plan_start(None, &server(), Some(&slot()), at(PostgresStart::Lsn(Lsn(50)))),
+        ask(None, &server(), Some(&slot()), at(PostgresStart::Lsn(Lsn(50)))).unless_gap(),
         Err(PostgresError::StartTooEarly { .. })
     ));
 }
@@ -258,24 +251,13 @@ fn synced(change: fn(&mut SlotFacts)) -> SlotFacts {
 
 #[test]
 fn after_a_promotion_a_synchronised_slot_resumes_on_the_new_timeline() {
-    let plan = plan_start(
-        Some(&saved(150)),
-        &promoted(200),
-        Some(&synced(|_| {})),
-        wanted(RecoveryOverride::Nothing),
-    );
+    let plan = ask(Some(&saved(150)), &promoted(200), Some(&synced(|_| {})), wanted()).unless_gap();
     let on_new_timeline = PostgresPosition {
         timeline: 2,
         landmark: Some(Landmark::ChosenStart(Lsn(150))),
         ..saved(150)
     };
-    assert_eq!(
-        plan.expect("a plan"),
-        PostgresStartPlan::Resume {
-            position: on_new_timeline,
-            gap: None
-        }
-    );
+    assert_eq!(plan.expect("a plan"), PostgresStartPlan::Resume(on_new_timeline));
 }
 
 #[test]
@@ -291,17 +273,14 @@ fn a_slot_lost_in_a_promotion_halts_and_recommends_a_failover_slot() {
         (invalid, "is invalid (rows_removed)"),
     ] {
         let drop_first = slot.is_some();
-        let decide = |recovery| plan_start(Some(&saved(150)), &promoted(200), slot.as_ref(), wanted(recovery));
-        let text = decide(RecoveryOverride::Nothing)
-            .expect_err("no slot")
-            .diagnosis()
-            .line();
+        let decide = || ask(Some(&saved(150)), &promoted(200), slot.as_ref(), wanted());
+        let text = decide().unless_gap().expect_err("no slot").diagnosis().line();
         for part in [found, "timeline 2", "make it with failover", "--accept-gap"] {
             assert!(text.contains(part), "`{part}`: {text}");
         }
         assert!(matches!(
-            decide(RecoveryOverride::AcceptGap).expect("a plan"),
-            PostgresStartPlan::CreateSlot { drop_first: first, gap: Some(_), .. } if first == drop_first
+            decide().plan.expect("a plan"),
+            PostgresStartPlan::CreateSlot { drop_first: first, .. } if first == drop_first
         ));
     }
 }
@@ -312,13 +291,13 @@ fn delivered_events_lost_in_a_failover_fail_the_start_and_accept_gap_resumes_at_
         last_event_end: Lsn(150),
         ..saved(150)
     };
-    let decide = |recovery| plan_start(Some(&ahead), &promoted(120), Some(&synced(|_| {})), wanted(recovery));
+    let decide = || ask(Some(&ahead), &promoted(120), Some(&synced(|_| {})), wanted());
     assert!(matches!(
-        decide(RecoveryOverride::Nothing),
+        decide().unless_gap(),
         Err(PostgresError::PastSwitchPoint { .. })
     ));
     // Resume after the slot's position, 100: the log that both timelines share was already relayed.
-    assert_eq!(base_of(decide(RecoveryOverride::AcceptGap)), (120, true));
+    assert_eq!(base_of(decide()), (120, true));
 }
 
 #[test]
@@ -327,20 +306,12 @@ fn a_replaced_primary_is_refused_even_with_the_accept_gap_flag() {
         timeline: 2,
         ..saved(150)
     };
-    for recovery in [RecoveryOverride::Nothing, RecoveryOverride::AcceptGap] {
-        let error = plan_start(Some(&ahead), &server(), Some(&slot()), wanted(recovery)).expect_err("an old primary");
-        assert!(matches!(error, PostgresError::OlderTimeline { .. }), "{error}");
-        assert!(error.may_succeed_on_another_server());
-    }
-    assert_eq!(
-        base_of(plan_start(
-            Some(&ahead),
-            &server(),
-            Some(&slot()),
-            wanted(RecoveryOverride::FromSlot)
-        )),
-        (100, false)
-    );
+    let error = ask(Some(&ahead), &server(), Some(&slot()), wanted())
+        .plan
+        .expect_err("an old primary");
+    assert!(matches!(error, PostgresError::OlderTimeline { .. }), "{error}");
+    assert!(error.may_succeed_on_another_server());
+    assert_eq!(base_of(ask(None, &server(), Some(&slot()), afresh())), (100, false));
 }
 
 #[test]
@@ -349,17 +320,12 @@ fn a_slot_recreated_ahead_of_the_checkpoint_after_a_promotion_halts() {
         confirmed: Some(Lsn(300)),
         ..slot()
     };
-    let error = plan_start(
-        Some(&saved(150)),
-        &promoted(200),
-        Some(&by_hand),
-        wanted(RecoveryOverride::Nothing),
-    );
+    let error = ask(Some(&saved(150)), &promoted(200), Some(&by_hand), wanted()).unless_gap();
     assert!(matches!(error, Err(PostgresError::SlotAhead { .. })));
 }
 
 #[test]
-fn the_history_continues_only_without_a_gap() {
+fn the_history_continues_only_in_the_log_of_the_same_cluster() {
     let history = History {
         compared: Some(Default::default()),
         ..History::default()
@@ -368,16 +334,13 @@ fn the_history_continues_only_without_a_gap() {
         system_identifier: 8,
         ..server()
     };
-    for (base, server, recovery, continues) in [
-        (500, server(), RecoveryOverride::Nothing, true),
-        (500, promoted(400), RecoveryOverride::Nothing, true),
-        (500, server(), RecoveryOverride::AcceptGap, true),
-        (50, server(), RecoveryOverride::AcceptGap, false),
-        (500, server(), RecoveryOverride::FromSlot, false),
-        (500, other_cluster, RecoveryOverride::FromSlot, false),
-    ] {
-        let plan = plan_start(Some(&saved(base)), &server, Some(&slot()), wanted(recovery)).unwrap();
-        let continued = plan.continue_history(&saved(base), history.clone(), recovery);
-        assert_eq!(continued.compared.is_some(), continues, "{base} {recovery:?}");
+    for (server, continues) in [(server(), true), (promoted(400), true), (other_cluster, false)] {
+        let refill = StartSettings {
+            position: WantedPosition::RestOfLog,
+            ..wanted()
+        };
+        let plan = ask(Some(&saved(500)), &server, Some(&slot()), refill).plan.unwrap();
+        let continued = plan.continue_history(&saved(500), history.clone());
+        assert_eq!(continued.compared.is_some(), continues, "{server:?}");
     }
 }

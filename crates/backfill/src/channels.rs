@@ -1,90 +1,66 @@
-//! Gives a source's batches to the backfill, and the pipeline's channel to the backfill's rows.
+//! Begins a backfill, which stands between a source's stream and the pipeline's channel.
 
-use std::mem;
 use std::sync::Arc;
 
 use tailpost_core::batch::LogBatch;
 use tailpost_core::position::{BackfillPosition, BackfillScope, Checkpoint, History};
 use tailpost_core::scope::Scope;
 use tailpost_source::backfill_plan::BackfillPlan;
-use tailpost_source::channel::BackfillRedirect;
+use tailpost_source::start::StartPlan;
 use tailpost_source::{BatchSender, LogChannel, RecoveryOverride, StartPositionSource};
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
 use super::{DecidedRefill, ExistingRowsDecision};
 
-/// The request to divert a connection's batches, if a backfill is due.
+/// A backfill that has begun, with the channels on both its sides.
 #[derive(Debug)]
-pub(crate) struct BackfillRedirectRequest {
-    plan: Arc<BackfillPlan>,
-    /// Set if the connection begins a refill.
-    refill: Option<Box<DecidedRefill>>,
-    to: oneshot::Sender<Box<BackfillChannels>>,
-}
-
-/// The channels on both sides of a backfill.
-#[derive(Debug)]
-pub struct BackfillChannels {
-    /// The pipeline's own channel.
-    pub log: LogChannel,
-    pub(crate) stream: RedirectedLogStream,
+pub struct Backfill<'a> {
+    /// The pipeline's own channel, which gets the rows.
+    pub log: &'a mut LogChannel,
+    pub(crate) stream: StreamBesideBackfill,
     /// Ends the source's connection.
     pub(crate) stop: CancellationToken,
     pub position: BackfillPosition,
     pub(crate) history: History,
     /// The tables that were added to the pipeline file during this backfill. They get the next one.
     pub(crate) next: Option<Arc<BackfillScope>>,
-    pub(crate) recovery: RecoveryOverride,
-    /// Set if this connection begins a refill.
+    /// Whether the operator has accepted that rows are missing.
+    pub(crate) accepts_gap: bool,
+    /// The refill that this connection begins.
     pub(crate) new_refill: Option<Box<DecidedRefill>>,
 }
 
 /// The batches of the source's connection.
 #[derive(Debug)]
-pub struct RedirectedLogStream {
+pub struct StreamBesideBackfill {
     batches: mpsc::Receiver<LogBatch>,
     /// A stopping source waits until this is dropped. It never sends a position, so nothing is confirmed.
     _confirmed: watch::Sender<Option<Checkpoint>>,
 }
 
-impl BackfillRedirectRequest {
-    pub(crate) fn new(
-        plan: Arc<BackfillPlan>,
-        refill: Option<Box<DecidedRefill>>,
-    ) -> (Self, oneshot::Receiver<Box<BackfillChannels>>) {
-        let (to, diverted) = oneshot::channel();
-        (Self { plan, refill, to }, diverted)
-    }
-}
-
-impl BackfillRedirect for BackfillRedirectRequest {
-    fn plan(&self) -> &Arc<BackfillPlan> {
-        &self.plan
-    }
-
-    fn redirect_batches_if_backfill_due(
-        self: Box<Self>,
-        log: &mut LogChannel,
+impl<'a> Backfill<'a> {
+    /// Returns the backfill that is due before the stream at `start`, and the channel into which that stream must be read.
+    /// `owes_waiting_rows` is the verdict on a first start.
+    pub fn begin_if_due(
+        plan: &Arc<BackfillPlan>,
+        decided: &StartPlan,
         start: &Checkpoint,
-        recovery: RecoveryOverride,
-    ) -> bool {
-        let is_past_backfill = start
-            .reader_identity()
-            .is_some_and(|read_by| read_by.selection.is_past_backfill);
-        if is_past_backfill && log.batches.last_sent_position().is_none() {
+        owes_waiting_rows: bool,
+        refill: Option<Box<DecidedRefill>>,
+        log: &'a mut LogChannel,
+    ) -> Option<(Self, LogChannel)> {
+        let wanted = &decided.wanted;
+        if wanted.is_past_backfill && wanted.checkpoint.is_none() {
             tracing::info!("an earlier run was past the backfill; to backfill again, start once with --from-slot");
         }
-        let old_rows =
-            ExistingRowsDecision::new(&self.plan, log.batches.last_sent_position(), recovery, is_past_backfill);
+        let old_rows = ExistingRowsDecision::new(plan, wanted.kept_checkpoint(), wanted.is_past_backfill);
         let mut next = old_rows.next_backfill_scope().cloned().map(Arc::new);
-        let owes_waiting_rows = match log.batches.last_sent_position() {
-            // `--from-slot` begins such a backfill anew.
-            Some(saved) => saved.backfill_position().is_some_and(|rows| rows.is_by_default),
-            None => log.batches.owes_waiting_rows,
-        };
+        // `--from-slot` begins such a backfill anew.
+        let saved_rows = wanted.checkpoint.as_ref().and_then(|saved| saved.backfill_position());
+        let owes_waiting_rows = owes_waiting_rows || saved_rows.is_some_and(|rows| rows.is_by_default);
         let mut history = start.history.clone();
-        let position = match (self.refill.as_deref(), old_rows.resumed) {
+        let position = match (refill.as_deref(), old_rows.resumed) {
             (Some(decided), _) => {
                 // After lost log, the refill includes the rows of a backfill that has begun or is due.
                 next.take_if(|_| !decided.before.has_whole_log);
@@ -93,7 +69,7 @@ impl BackfillRedirect for BackfillRedirectRequest {
                 BackfillPosition {
                     refill: Some(decided.before.clone()),
                     scope: Some(Arc::new(BackfillScope {
-                        selected: selected.unwrap_or_else(|| self.plan.source.selection_patterns()),
+                        selected: selected.unwrap_or_else(|| plan.source.selection_patterns()),
                         earlier: Scope::default(),
                     })),
                     ..BackfillPosition::before_first_row(start.position.clone())
@@ -107,7 +83,7 @@ impl BackfillRedirect for BackfillRedirectRequest {
             (None, None) if next.is_none() && owes_waiting_rows => BackfillPosition {
                 scope: Some(Arc::new(BackfillScope {
                     selected: Scope {
-                        outboxes: self.plan.source.selection_patterns().outboxes,
+                        outboxes: plan.source.selection_patterns().outboxes,
                         ..Scope::default()
                     },
                     earlier: Scope::default(),
@@ -115,49 +91,38 @@ impl BackfillRedirect for BackfillRedirectRequest {
                 is_by_default: true,
                 ..BackfillPosition::before_first_row(start.position.clone())
             },
-            (None, None) if next.is_none() => return false,
+            (None, None) if next.is_none() => return None,
             (None, None) => BackfillPosition {
                 scope: next.take(),
                 ..BackfillPosition::before_first_row(start.position.clone())
             },
         };
         let (sender, batches) = mpsc::channel(1);
-        let (confirmed_sender, confirmed) = watch::channel(None);
-        let stop = CancellationToken::new();
-        let mut to_backfill = BatchSender::new(sender, Some(start.clone()));
-        to_backfill.is_diverted = true;
-        let to_backfill = LogChannel {
-            batches: to_backfill,
+        let (_confirmed, confirmed) = watch::channel(None);
+        let log_of_stream = LogChannel {
+            batches: BatchSender::new(sender, Some(start.clone())),
             confirmed,
-            stop: stop.clone(),
+            stop: CancellationToken::new(),
             claim: StartPositionSource::Known {
                 shared: log.may_have_stale_checkpoint(),
             },
             source_handle: log.source_handle.clone(),
-            diversion: None,
         };
-        let diverted = BackfillChannels {
-            log: mem::replace(log, to_backfill),
-            stream: RedirectedLogStream {
-                batches,
-                _confirmed: confirmed_sender,
-            },
-            stop,
+        let backfill = Self {
+            log,
+            stream: StreamBesideBackfill { batches, _confirmed },
+            stop: log_of_stream.stop.clone(),
             position,
             history,
             next,
-            recovery,
-            new_refill: self.refill,
+            accepts_gap: decided.applied_flag() == RecoveryOverride::AcceptGap,
+            new_refill: refill,
         };
-        if let Err(unwanted) = self.to.send(Box::new(diverted)) {
-            *log = unwanted.log;
-            return false;
-        }
-        true
+        Some((backfill, log_of_stream))
     }
 }
 
-impl RedirectedLogStream {
+impl StreamBesideBackfill {
     /// The next batch; `None` if the source's connection has ended. Cancel safe.
     pub async fn next_batch(&mut self) -> Option<LogBatch> {
         self.batches.recv().await
