@@ -2,9 +2,9 @@
 //! position of that start.
 //!
 //! The rows come from a snapshot, which is always younger than that position: much younger after a restart. So the source
-//! streams as usual, but its batches go to this crate, which notes the rows that were inserted since the
-//! position. The backfill leaves those rows out. They come from the log afterwards, once and in commit order. That
-//! stream also holds the pipeline's lock, and it confirms nothing.
+//! streams as usual, but its batches go to this crate, which notes the rows that were inserted since the position. The
+//! backfill leaves those rows out. They come from the log afterwards, once and in commit order. The stream beside the
+//! backfill also holds the pipeline's lock, and it confirms nothing.
 //!
 //! A refill is such a backfill after a gap in the log.
 //!

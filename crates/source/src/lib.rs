@@ -3,7 +3,7 @@
 //! Begin with [`contract::Source`]. A source sends batches of events into a [`LogChannel`], in log order. It gets back only the
 //! saved position, which it may then confirm to the server. It keeps answering the server even while the relay is blocked.
 //!
-//! [`start`] decides where a connection begins, [`PipelineIdentity`] whether a position is this pipeline's, and
+//! [`start`] decides where a connection begins, and [`PipelineIdentity`] decides whether a position is this pipeline's.
 //! [`SourceError`] says what follows a failure.
 
 pub mod backfill_plan;

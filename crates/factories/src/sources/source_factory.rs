@@ -1,4 +1,4 @@
-//! Makes a pipeline's source for each connection, and runs a backfill or a refill before the log if one is due.
+//! Runs a source's connections one after another: the next one follows a backfill, or passes the gap at which the last has halted.
 
 use std::sync::Arc;
 
@@ -81,27 +81,28 @@ impl SourceFactory {
         log.batches.is_pipeline = !self.identity.is_temporary_reader();
         log.batches.records_horizons = log.batches.is_pipeline && source.events_without_rows().is_none();
         let mut may_be_stale = log.may_have_stale_checkpoint();
-        let (mut refused, mut refill) = (None::<Diagnosis>, None::<Box<DecidedRefill>>);
+        let (mut refusal, mut refill) = (None::<Diagnosis>, None::<Box<DecidedRefill>>);
         loop {
             let streams = log.source_handle.stream_start_count();
             let after_refill = refill.as_ref().map(|decided| decided.before_next_halt);
-            let mut has_tried_to_pass = refused.is_some() || refill.is_some();
+            let mut has_tried_to_pass = refusal.is_some() || refill.is_some();
             let may_accept_gap = options.recovery == RecoveryOverride::AcceptGap && !has_tried_to_pass;
-            let connecting = self.backfill_then_stream(options, refused.clone(), refill.take(), lock, log);
+            let connecting = self.backfill_then_stream(options, refusal.clone(), refill.take(), lock, log);
             let Err(error) = Box::pin(connecting).await else {
                 return Ok(());
             };
             if log.source_handle.stream_start_count() > streams {
                 (options.recovery, options.again) = (RecoveryOverride::Nothing, true);
-                (refused, has_tried_to_pass, may_be_stale) = (None, false, log.may_have_stale_checkpoint());
+                (refusal, has_tried_to_pass, may_be_stale) = (None, false, log.may_have_stale_checkpoint());
                 self.identity.note_use_of_flag(log.batches.last_sent_position());
             }
             let is_overtaken = may_be_stale && error.fault().may_be_overtaken;
             if has_tried_to_pass || is_overtaken || log.batches.is_closed() {
                 return Err(self.identity.explain_remedies(error));
             }
+            // The start could not see this gap, so the next connection is told of it. An unused `--accept-gap` passes it at once.
             if error.fault().shows_only_in_stream {
-                refused = Some(error.diagnosis());
+                refusal = Some(error.diagnosis());
                 if may_accept_gap && self.identity.used_flag().is_none() {
                     options.recovery = RecoveryOverride::AcceptGap;
                     continue;
@@ -133,7 +134,7 @@ impl SourceFactory {
     async fn backfill_then_stream(
         &self,
         mut options: SourceOptions,
-        refused: Option<Diagnosis>,
+        refusal: Option<Diagnosis>,
         mut refill: Option<Box<DecidedRefill>>,
         lock: &mut StoreLock,
         log: &mut LogChannel,
@@ -154,7 +155,7 @@ impl SourceFactory {
                     looked_ahead: self.looked_ahead.clone(),
                 },
                 flag: options.recovery,
-                refusal: refused.clone(),
+                refusal: refusal.clone(),
                 refill: refill.take(),
                 rows: &*self.rows,
                 store_lock: lock,

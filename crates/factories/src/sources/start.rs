@@ -4,8 +4,9 @@
 //! peek → lock → fence and load → traces → choose → prepare → inspect → decide → open → first start → rows, if due → read
 //! ```
 //!
-//! [`plan_start`] has the steps up to the decision. `check` runs it without the lock, and stops there. The rules are in
-//! `source/start/decision.rs`, and a database takes part as a [`LogServer`].
+//! [`plan_start`] has the steps up to the decision, and [`SourceConnection`] takes the later ones. `check` runs
+//! `plan_start` without the lock, and stops there. The rules are in `source/start/decision.rs`, and a database takes part as
+//! a [`LogServer`].
 
 use std::time::Duration;
 
@@ -226,20 +227,18 @@ impl SourceConnection<'_> {
             }
             (Some(_), None) => {}
         }
-        let (mut stream, start) = server.open(&found, &plan, request, self.log).await?;
+        let opening = server.open(&found, &plan, request, self.log);
+        let (mut stream, start) = self.store_lock.keep_during(opening).await?;
 
         // The rows are judged only now that the position is fixed, so that no row falls between the two.
-        let mut owes_rows = false;
         if wanted.is_first_start {
             let answer = server.describe_first_start(&found, wanted).await?;
             if let Some(point) = &answer.point {
-                let judged = server
-                    .keep_lock_during(Box::pin(identity.judge_first_start(point)))
-                    .await?;
-                match WaitingRows::decide(judged, plan.applied_flag())? {
-                    WaitingRows::None => {}
-                    WaitingRows::Owed => owes_rows = true,
-                    WaitingRows::GivenUp(gap) => gap.report(&request.source_handle),
+                let judging = server.keep_lock_during(Box::pin(identity.judge_first_start(point)));
+                let rows = WaitingRows::decide(self.store_lock.keep_during(judging).await?, plan.applied_flag())?;
+                identity.set_owes_waiting_rows(matches!(rows, WaitingRows::Owed));
+                if let WaitingRows::GivenUp(gap) = rows {
+                    gap.report(&request.source_handle);
                 }
             }
             if let Some(notice) = answer.notice {
@@ -248,6 +247,7 @@ impl SourceConnection<'_> {
         }
         let applying = Box::pin(identity.apply_plan(&plan, &request.source_handle));
         server.keep_lock_during(applying).await?;
+        let owes_rows = wanted.checkpoint.is_none() && identity.owes_waiting_rows();
         server.announce_start(&mut stream, owes_rows).await?;
         Ok(OpenStream {
             stream,

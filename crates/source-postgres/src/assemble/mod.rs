@@ -87,7 +87,7 @@ pub(crate) struct PgoutputAssembler {
     /// The pipeline's history, which rows can change.
     pub(crate) past: History,
     /// The comparison with the log before the position; `None` once that log is recognised.
-    recognition: Option<SameLogCheck>,
+    same_log_check: Option<SameLogCheck>,
     unit: Option<CurrentTransaction>,
     events: Vec<ChangeEvent>,
     skipped: SkipCounts,
@@ -134,7 +134,7 @@ pub(crate) struct DatabaseFacts {
     pub(crate) earlier_outboxes: EarlierOutboxes,
     /// Whether the stream starts before the checkpoint, to recognise the log or to read the addition of a new table again.
     pub(crate) rereads: bool,
-    pub(crate) recognition: Option<SameLogCheck>,
+    pub(crate) same_log_check: Option<SameLogCheck>,
 }
 
 impl PgoutputAssembler {
@@ -158,7 +158,7 @@ impl PgoutputAssembler {
             mistakes: MessageMistakeWarnings::default(),
             position,
             past: History::default(),
-            recognition: None,
+            same_log_check: None,
             unit: None,
             events: Vec::new(),
             skipped: SkipCounts::default(),
@@ -175,22 +175,22 @@ impl PgoutputAssembler {
         self.tables.known = facts.tables;
         self.earlier_outboxes = facts.earlier_outboxes;
         self.adoptions = TableAdoptionTracker::new(facts.publication, facts.rereads);
-        self.recognition = facts.recognition;
+        self.same_log_check = facts.same_log_check;
         self
     }
 
     /// Whether the log before the start position is known to be the one that was read. Until then there is no batch.
     pub(crate) fn is_same_log_verified(&self) -> bool {
-        self.recognition.is_none()
+        self.same_log_check.is_none()
     }
 
     /// Passes the next transaction or message to the comparison, if that is still going on.
     #[inline]
     fn verify_log_identity(&mut self, found: impl FnOnce() -> Landmark) -> Result<(), PostgresError> {
-        if let Some(recognition) = &mut self.recognition
-            && recognition.compare_log_entry(found())? == SameLogStatus::Yes
+        if let Some(same_log_check) = &mut self.same_log_check
+            && same_log_check.compare_log_entry(found())? == SameLogStatus::Yes
         {
-            self.recognition = None;
+            self.same_log_check = None;
         }
         Ok(())
     }
@@ -316,10 +316,10 @@ impl PgoutputAssembler {
         if self.unit.is_some() {
             return Ok(());
         }
-        if let Some(recognition) = &self.recognition
-            && recognition.observe_log_sent_up_to(end)? == SameLogStatus::Yes
+        if let Some(same_log_check) = &self.same_log_check
+            && same_log_check.observe_log_sent_up_to(end)? == SameLogStatus::Yes
         {
-            self.recognition = None;
+            self.same_log_check = None;
         }
         self.adoptions.advance_reread_lsn(end);
         if end <= self.position.base || !self.is_same_log_verified() {

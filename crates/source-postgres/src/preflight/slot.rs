@@ -104,9 +104,9 @@ impl WalServer {
             let reads_all = start.setting == PostgresStart::Earliest;
             return self.check_unread_log(Lsn::ZERO, false, reads_all, findings).await;
         };
-        if let Some(same_log) = SameLogCheck::new(position, self.confirmed().unwrap_or_default()) {
+        if let Some(same_log_check) = SameLogCheck::new(position, self.confirmed().unwrap_or_default()) {
             let mut client = self.take_client().await?;
-            match slot_copy_decoding::verify_same_log(&mut client, &self.config, same_log).await {
+            match slot_copy_decoding::verify_same_log(&mut client, &self.config, same_log_check).await {
                 Ok(()) => {}
                 Err(error @ PostgresError::OtherLog { .. }) => return Err(error),
                 Err(error) => {

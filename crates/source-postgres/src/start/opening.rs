@@ -17,7 +17,7 @@ use super::long_wait::{IdleConnection, StartStep};
 use super::notice;
 use super::same_log_check::SameLogCheck;
 use super::session::{OpenWal, SlotStart, UnpublishedLog, WalServer, earlier_patterns};
-use super::setup::{PostgresStartPlan, log_identity_marker_at_start};
+use super::setup::{PostgresStartPlan, landmark_at_start};
 use super::slot_creation::create_new_slot;
 use crate::assemble::{DatabaseFacts, EarlierOutboxes, outbox_ids_to_remember};
 use crate::error::PostgresError;
@@ -85,7 +85,7 @@ impl WalServer {
         let rereads = self
             .confirmed()
             .is_some_and(|confirmed| coverage.has_table_addition_after(confirmed));
-        let (position, same_log, from) = match start.plan {
+        let (position, same_log_check, from) = match start.plan {
             PostgresStartPlan::CreateSlot { drop_first, from } => {
                 let position = Box::pin(self.create_slot(drop_first, from, source_handle)).await?;
                 let base = position.base;
@@ -99,11 +99,11 @@ impl WalServer {
                 if request.once && coverage.has_tables_to_add() {
                     self.add_new_tables_to_publication(request).await?;
                 }
-                let same_log = SameLogCheck::new(&position, self.confirmed().unwrap_or_default());
-                let from = same_log
+                let same_log_check = SameLogCheck::new(&position, self.confirmed().unwrap_or_default());
+                let from = same_log_check
                     .as_ref()
                     .map_or(position.base, SameLogCheck::required_stream_start_lsn);
-                (position, same_log, if rereads { Lsn::ZERO } else { from })
+                (position, same_log_check, if rereads { Lsn::ZERO } else { from })
             }
         };
         let link = match self.holding.take() {
@@ -188,8 +188,8 @@ impl WalServer {
                     given_up,
                     source_handle,
                 ),
-                rereads: rereads || same_log.is_some(),
-                recognition: same_log,
+                rereads: rereads || same_log_check.is_some(),
+                same_log_check,
             },
             left_out: plan.left_out.clone(),
             seen: coverage.to_seen_catalog(&seen),
@@ -222,7 +222,7 @@ impl WalServer {
         let base = made.max(from);
         let position = PostgresPosition {
             // A new slot has no earlier transaction.
-            landmark: Some(log_identity_marker_at_start(base, made, 0)),
+            landmark: Some(landmark_at_start(base, made, 0)),
             ..PostgresPosition::at_lsn(server.system_identifier, server.timeline, base)
         };
         tracing::info!(slot = self.config.slot, position = %position, "replication slot created");

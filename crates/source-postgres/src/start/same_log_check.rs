@@ -146,18 +146,18 @@ mod tests {
             landmark: Some(landmark),
             ..PostgresPosition::at_lsn(1, 1, Lsn(base))
         };
-        let Some(mut recognition) = SameLogCheck::new(&position, Lsn(confirmed)) else {
+        let Some(mut same_log_check) = SameLogCheck::new(&position, Lsn(confirmed)) else {
             return true;
         };
-        let start = recognition.required_stream_start_lsn().max(Lsn(confirmed));
+        let start = same_log_check.required_stream_start_lsn().max(Lsn(confirmed));
         for unit in log.iter().filter(|unit| unit.is_after(start)) {
-            match recognition.compare_log_entry(*unit) {
+            match same_log_check.compare_log_entry(*unit) {
                 Ok(SameLogStatus::NotYet) => {}
                 answer => return answer.is_ok(),
             }
         }
-        recognition
-            .observe_log_sent_up_to(recognition.lsn_needed_to_decide())
+        same_log_check
+            .observe_log_sent_up_to(same_log_check.lsn_needed_to_decide())
             .is_ok_and(|answer| answer == SameLogStatus::Yes)
     }
 

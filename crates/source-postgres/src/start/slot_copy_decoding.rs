@@ -56,10 +56,10 @@ pub(crate) async fn decode_from_slot_copy(
 pub(crate) async fn verify_same_log(
     client: &mut ReplicationClient,
     config: &config::PostgresSourceConfig,
-    mut recognition: SameLogCheck,
+    mut same_log_check: SameLogCheck,
 ) -> Result<(), PostgresError> {
-    let start = recognition.required_stream_start_lsn();
-    let end = recognition.lsn_needed_to_decide();
+    let start = same_log_check.required_stream_start_lsn();
+    let end = same_log_check.lsn_needed_to_decide();
     // The start of each transaction that is not empty, and each message outside a transaction. A replication origin is no
     // change. With SQL_ASCII the server converts no text, as in the stream.
     let landmarks = |changes: &str| {
@@ -82,11 +82,11 @@ pub(crate) async fn verify_same_log(
                 expected: "the start of a transaction, or a message",
             }));
         };
-        if recognition.compare_log_entry(found)? == SameLogStatus::Yes {
+        if same_log_check.compare_log_entry(found)? == SameLogStatus::Yes {
             return Ok(());
         }
     }
-    recognition.observe_log_sent_up_to(end).map(drop)
+    same_log_check.observe_log_sent_up_to(end).map(drop)
 }
 
 fn parse_log_identity_marker(message: &Bytes) -> Option<Landmark> {

@@ -64,6 +64,8 @@ pub struct PipelineIdentity {
     /// Whether the log has said that the last checkpoint had other destinations.
     has_told_destination: AtomicBool,
     judge: Option<FirstStartJudge>,
+    /// The last verdict on a first start. It outlasts a connection that fails before its first batch.
+    owes_waiting_rows: AtomicBool,
     /// `None` without a cleanup, and after the first connection that may read.
     give_up: Mutex<Option<DeleteUnpublishedTrigger>>,
 }
@@ -188,6 +190,7 @@ impl PipelineIdentity {
             next_use: Mutex::default(),
             has_told_destination: AtomicBool::new(false),
             judge: None,
+            owes_waiting_rows: AtomicBool::new(false),
             give_up: Mutex::default(),
         }
     }

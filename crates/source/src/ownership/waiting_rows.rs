@@ -4,6 +4,7 @@
 //! A source says where it would begin, a [`FirstStartJudge`] gathers the facts, and [`FirstStartFacts::decide`] does no I/O.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use futures_util::future::BoxFuture;
 use jiff::Timestamp;
@@ -211,6 +212,15 @@ impl PipelineIdentity {
         self.pipeline().is_some_and(|pipeline| {
             pipeline.existing_rows.is_none() && pipeline.backfill.is_none() && pipeline.source.selects_outbox_tables()
         })
+    }
+
+    pub fn set_owes_waiting_rows(&self, owes: bool) {
+        self.owes_waiting_rows.store(owes, Ordering::Relaxed);
+    }
+
+    /// Whether a start without a checkpoint must send the waiting rows.
+    pub fn owes_waiting_rows(&self) -> bool {
+        self.owes_waiting_rows.load(Ordering::Relaxed)
     }
 
     /// Call this only if nothing shows an earlier run, and no slot is taken over.

@@ -112,7 +112,7 @@ pub(crate) fn plan_start(
     }
     let confirmed = slot.confirmed.unwrap_or(Lsn::ZERO);
     let at = |base| PostgresPosition {
-        landmark: Some(log_identity_marker_at_start(base, confirmed, slot.seen_us)),
+        landmark: Some(landmark_at_start(base, confirmed, slot.seen_us)),
         ..PostgresPosition::at_lsn(server.system_identifier, server.timeline, base)
     };
     let position = match carried {
@@ -156,7 +156,7 @@ impl PostgresStartPlan {
 }
 
 /// The landmark of a stream that begins at `base`, in a slot whose position was `confirmed` at `time_us`.
-pub(crate) fn log_identity_marker_at_start(base: Lsn, confirmed: Lsn, time_us: i64) -> Landmark {
+pub(crate) fn landmark_at_start(base: Lsn, confirmed: Lsn, time_us: i64) -> Landmark {
     if base == confirmed {
         Landmark::SlotStart { at: base, time_us }
     } else {
