@@ -129,6 +129,19 @@ fn waiting_rows_are_sent_first_and_once(db: Db) {
     assert_values(&bed, 1..=4);
 }
 
+#[test]
+fn waiting_rows_are_sent_after_an_operator_has_created_the_missing_slot() {
+    let bed = with_outbox(Bed::new(Db::Postgres));
+    as_admin(&bed, "CREATE PUBLICATION <publication> FOR TABLE outbox");
+    write(&bed, 1..=2, Rows::New);
+    let mut relay = bed.relay(&file(&bed, "create: false"));
+    assert_halts(&mut relay, &["pg_create_logical_replication_slot"]);
+    as_admin(&bed, CREATE_SLOT);
+    write(&bed, 3..=3, Rows::New);
+    relay.run_once();
+    assert_values(&bed, 1..=3);
+}
+
 over_each!(rows_that_a_poller_marks_refuse_the_start_and_each_remedy_works: postgres, mysql, #[ignore] mariadb, mongodb);
 fn rows_that_a_poller_marks_refuse_the_start_and_each_remedy_works(db: Db) {
     for sends in [true, false] {

@@ -66,6 +66,20 @@ fn lost_log_is_refilled_under_load_in_spite_of_kills_and_a_long_transaction(db: 
     kept_rows::wait_rows(&bed, "events", 0);
 }
 
+over_each!(the_copy_of_a_lost_checkpoint_bounds_the_refill_of_a_purged_binlog: mysql, #[ignore] mariadb);
+fn the_copy_of_a_lost_checkpoint_bounds_the_refill_of_a_purged_binlog(db: Db) {
+    let (bed, _server) = own_bed(db);
+    let mut relay = kept_rows::relay(&bed, "", REFILL);
+    deliver_first_rows(&bed, &mut relay, 100);
+    relay.stop();
+    std::fs::remove_file(relay.checkpoint_file()).unwrap();
+    kept_rows::insert(&mut bed.app(), 100..200);
+    bed.drop_log();
+    relay.run_once();
+    let account = assert_all_arrive(&bed, 200);
+    assert!(account.doubled.is_empty(), "{account}");
+}
+
 #[test]
 #[ignore = "make test-all"]
 fn a_slot_that_is_invalidated_under_a_running_pipeline_is_refilled_while_a_stand_by_waits() {

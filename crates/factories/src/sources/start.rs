@@ -115,6 +115,16 @@ async fn plan_start<S: LogServer>(
     let new_slot = server.new_slot_point(&terms.wanted);
     match &mut mode {
         StartMode::Run(run) => {
+            // A refill needs the trace's position too, so it counts before any gap is found.
+            if let Some((position, notice)) = terms
+                .wanted
+                .checkpoint
+                .as_ref()
+                .zip(terms.wanted.describe_continuation())
+            {
+                tracing::warn!(%position, "{notice}");
+                run.log.batches.last = Some(position.clone());
+            }
             if let Some(point) = &new_slot {
                 WaitingRows::decide(identity.judge_first_start(point).await, terms.applied_flag())?;
             }
@@ -219,14 +229,7 @@ impl SourceConnection<'_> {
         let planned = Box::pin(plan_start(server, identity, StartMode::Run(self))).await?;
         let (plan, found) = planned.expect("only a check ends before the decision");
         let (wanted, request) = (&plan.wanted, &self.request);
-        match (&wanted.checkpoint, wanted.describe_continuation()) {
-            (None, _) => request.report.note_first_start(),
-            (Some(position), Some(notice)) => {
-                tracing::warn!(%position, "{notice}");
-                self.log.batches.last = Some(position.clone());
-            }
-            (Some(_), None) => {}
-        }
+        request.report.note_start(wanted.checkpoint.is_none());
         let opening = server.open(&found, &plan, request, self.log);
         let (mut stream, start) = self.store_lock.keep_during(opening).await?;
 
@@ -290,7 +293,8 @@ pub(super) async fn reject_foreign_checkpoint<S: LogServer>(
     flag: RecoveryOverride,
 ) -> Result<(), SourceError> {
     let approved = identity.check_pipeline_may_start(server.slot(), Some(saved), &EarlierRuns::default(), flag)?;
-    if let Ok(position) = S::Position::try_from(saved.log_position().into())
+    if approved.recovery != RecoveryOverride::FromSlot
+        && let Ok(position) = S::Position::try_from(saved.log_position().into())
         && let Some(obstacle) = server.recognise(&position).await?
     {
         obstacle.pass(approved.recovery)?;

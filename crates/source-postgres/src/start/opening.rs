@@ -44,14 +44,36 @@ impl WalServer {
         let preparing = Box::pin(async {
             let coverage = publication::ensure_publication(control, config, selector, wanted, request.again).await?;
             publication::add_tables_needing_no_copy(control, &coverage, &old_rows).await?;
-            Ok::<_, PostgresError>(coverage.missed_rows_warning(before, earlier_patterns(wanted)))
+            let warning = coverage.missed_rows_warning(before, earlier_patterns(wanted));
+            Ok::<_, PostgresError>((warning, coverage.may_alter_publication()))
         });
         let idle = self
             .client
             .as_mut()
             .map_or(IdleConnection::None, IdleConnection::Replication);
         let prepared = StartStep::Publication.run_and_report_if_slow(preparing, idle, &request.source_handle);
-        self.missed_rows_warning = prepared.await?;
+        (self.missed_rows_warning, self.may_alter_publication) = prepared.await?;
+        Ok(())
+    }
+
+    /// Writes or removes the note of a first start. It must precede each halt for a missing slot, because an operator may then
+    /// create that slot.
+    pub(super) async fn update_first_start_note(&mut self, wanted: &WantedStart) -> Result<(), PostgresError> {
+        let ownership = self.ownership();
+        let is_first_start = ownership
+            .find_first_start(self.reached.slot.as_ref(), wanted)
+            .await?
+            .is_some();
+        let may_still_owe_rows = match &wanted.checkpoint {
+            Some(saved) => saved.backfill_position().is_some(),
+            None => wanted.position.follows_refill(),
+        };
+        if is_first_start {
+            ownership.write_first_start_note(self.may_alter_publication).await?;
+        } else if !may_still_owe_rows {
+            ownership.remove_first_start_note(self.may_alter_publication).await?;
+        }
+        self.has_first_start_note = is_first_start;
         Ok(())
     }
 
@@ -65,22 +87,7 @@ impl WalServer {
         let (wanted, source_handle) = (&plan.wanted, &request.source_handle);
         let (config, selector) = (Arc::clone(&self.config), self.selector.clone());
         let coverage = PublicationCoverage::read(&self.reached.control, &config, &selector).await?;
-        let may_alter_publication = coverage.may_alter_publication();
         let is_own_new_slot = self.is_own_new_slot(wanted).await?;
-        let has_first_start_note = self
-            .ownership()
-            .find_first_start(self.reached.slot.as_ref(), wanted)
-            .await?
-            .is_some();
-        if has_first_start_note {
-            self.ownership().write_first_start_note(may_alter_publication).await?;
-        } else if wanted
-            .checkpoint
-            .as_ref()
-            .is_none_or(|saved| saved.backfill_position().is_none())
-        {
-            self.ownership().remove_first_start_note(may_alter_publication).await?;
-        }
 
         let rereads = self
             .confirmed()
@@ -134,9 +141,7 @@ impl WalServer {
             let created = &mut reader.retention.created_slots;
             created.main = creates_slot || is_own_new_slot || (created.main && plan.gap.is_none());
         }
-        if let Some(reader) = history.reader.as_ref().filter(|_| may_alter_publication) {
-            self.register_as_slot_reader(reader).await;
-        }
+        let registration = history.reader.clone().filter(|_| self.may_alter_publication);
         if replay_slot::create_replay_slot_if_needed(control, &config).await {
             if let Some(reader) = history.reader.as_mut().map(Arc::make_mut) {
                 reader.retention.created_slots.replay = true;
@@ -200,8 +205,7 @@ impl WalServer {
             history,
             log_end,
             is_bound_to_halt,
-            has_first_start_note,
-            may_alter_publication,
+            registration,
         };
         Ok((open, checkpoint))
     }
@@ -262,7 +266,7 @@ impl WalServer {
     }
 
     /// Names this pipeline as the slot's reader. A failure does not stop the pipeline.
-    async fn register_as_slot_reader(&self, read_by: &Arc<ReaderIdentity>) {
+    pub(super) async fn register_as_slot_reader(&self, read_by: &Arc<ReaderIdentity>) {
         let (control, server) = (&self.reached.control, self.reached.starter.server.system_identifier);
         if let Err(error) = readers::record_slot_reader(control, &self.reader.name, server, read_by).await {
             log_failure!(

@@ -10,7 +10,9 @@ use async_trait::async_trait;
 use futures_util::future::BoxFuture;
 use tailpost_clients::postgres::PostgresClientError;
 use tailpost_config::{PostgresSourceConfig, PostgresStart};
-use tailpost_core::position::{Checkpoint, History, Landmark, LogPosition, Lsn, PostgresPosition, SlotIdentity};
+use tailpost_core::position::{
+    Checkpoint, History, Landmark, LogPosition, Lsn, PostgresPosition, ReaderIdentity, SlotIdentity,
+};
 use tailpost_core::report::finding::Finding;
 use tailpost_core::scope::Scope;
 use tailpost_source::contract::StreamRequest;
@@ -57,6 +59,8 @@ pub struct WalServer {
     pub(super) past: ReaderPast,
     /// The warning that the publication may have missed rows since the last run.
     pub(super) missed_rows_warning: Option<String>,
+    pub(super) may_alter_publication: bool,
+    pub(super) has_first_start_note: bool,
     is_slot_usable: bool,
     has_loaded_checkpoint: bool,
     /// Whether this start claims a shared checkpoint, although it cannot lock the slot.
@@ -97,8 +101,8 @@ pub struct OpenWal {
     /// Whether the stream will halt at a transaction from a time when the publication did not exist.
     pub(crate) is_bound_to_halt: bool,
     pub(crate) may_skip_unusable_events: bool,
-    pub(super) has_first_start_note: bool,
-    pub(super) may_alter_publication: bool,
+    /// The reader that the publication's comment must name; `None` if tailpost may not write that comment.
+    pub(super) registration: Option<Arc<ReaderIdentity>>,
 }
 
 /// The patterns of the pipeline's last run.
@@ -146,6 +150,8 @@ impl WalServer {
             holding: None,
             past: ReaderPast::default(),
             missed_rows_warning: None,
+            may_alter_publication: false,
+            has_first_start_note: false,
             is_slot_usable: false,
             has_loaded_checkpoint: false,
             claims_without_lock: false,
@@ -288,9 +294,10 @@ impl WalServer {
         gaps: &mut Vec<SourceError>,
     ) -> Result<Option<UnpublishedLog>, PostgresError> {
         let history = wanted.checkpoint.as_ref().map(|saved| saved.history.clone());
-        // A held slot is readable, and `tailpost check` has its own line about such transactions.
+        // A held slot is readable, and `tailpost check` has its own line about such transactions. An earlier gap halts anyway.
         if self.holding.is_some()
             || self.search.is_none()
+            || !gaps.is_empty() && !wanted.is_recovery()
             || self.config.slot_kind.is_temporary()
             || passes_missing_publication(
                 self.reached.control.version(),
@@ -412,7 +419,8 @@ impl LogServer for WalServer {
         {
             self.ownership().warn_of_abandoned_slot(earlier).await?;
         }
-        Ok(Box::pin(self.prepare_publication(wanted, request)).await?)
+        Box::pin(self.prepare_publication(wanted, request)).await?;
+        Ok(self.update_first_start_note(wanted).await?)
     }
 
     async fn check_wanted(
@@ -501,9 +509,13 @@ impl LogServer for WalServer {
     }
 
     async fn announce_start(&mut self, open: &mut OpenWal, owes_rows: bool) -> Result<(), SourceError> {
-        if open.has_first_start_note && !owes_rows {
+        // The comment says which work of a first start is done, so it is written only after that work.
+        if let Some(reader) = &open.registration {
+            self.register_as_slot_reader(reader).await;
+        }
+        if self.has_first_start_note && !owes_rows {
             self.ownership()
-                .remove_first_start_note(open.may_alter_publication)
+                .remove_first_start_note(self.may_alter_publication)
                 .await?;
         }
         Ok(())

@@ -171,9 +171,9 @@ impl TableCoverageReport {
         std::mem::take(&mut self.lock().has_new_reset)
     }
 
-    /// Notes that the pipeline has no checkpoint.
-    pub fn note_first_start(&self) {
-        self.lock().is_first_start = true;
+    /// `lacks_checkpoint` can change between two starts, if another instance runs in between.
+    pub fn note_start(&self, lacks_checkpoint: bool) {
+        self.lock().is_first_start = lacks_checkpoint;
     }
 
     /// See [`TableCoverageResult::risky_indexes`].
