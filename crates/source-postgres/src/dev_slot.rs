@@ -153,16 +153,16 @@ impl DevSlot {
         require_logical_decoding(&session, false).await?;
         let now = self.look(&session).await?;
         let is_same = (self.last.as_ref()).is_some_and(|last| last.publication_id == now.publication_id);
-        let is_new = !is_same && (self.last.is_some() || self.was_missing);
-        let origin = match (is_new, is_same && !owes_backfill) {
+        let is_new_database = !is_same && (self.last.is_some() || self.was_missing);
+        let origin = match (is_new_database, is_same && !owes_backfill) {
             (true, _) => SlotDatabase::New,
             (false, true) => SlotDatabase::Same,
             (false, false) => SlotDatabase::Known,
         };
         if !is_same {
-            create_dev_publication(&session, Arc::make_mut(&mut self.reader), is_new).await?;
+            create_dev_publication(&session, Arc::make_mut(&mut self.reader), is_new_database).await?;
             self.catch_up.forget();
-            self.first_unsent_xid = (!is_new).then_some(query_first_open_xid(&session).await?);
+            self.first_unsent_xid = (!is_new_database).then_some(query_first_open_xid(&session).await?);
         } else if origin == SlotDatabase::Same {
             empty_dev_publication(&session, &self.reader.publication).await?;
             let sent_before = match sent.map(|saved| saved.log_position()) {

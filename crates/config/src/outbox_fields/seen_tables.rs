@@ -20,7 +20,7 @@ pub(super) struct SeenTables {
     pub(super) tables: BTreeMap<(String, String), SeenTable>,
     /// The column names from the checkpoint, by the hash of each table's name. They tell a renamed column from a dropped one.
     pub(super) of_earlier_runs: CoexistingColumns,
-    /// The cached result of `companion_columns`; `None` after a change of `tables` or `of_earlier_runs`.
+    /// The cached result of `coexisting_columns`; `None` after a change of `tables` or `of_earlier_runs`.
     pub(super) for_checkpoint: Option<Arc<CoexistingColumns>>,
     /// The columns that the log lacked when the source last looked, by schema and name.
     pub(super) unlogged: BTreeMap<(String, String), Vec<String>>,
@@ -91,7 +91,7 @@ impl SeenTables {
 
 impl OutboxFields {
     /// Restores the column names that a checkpoint has saved. Skips the columns that the pipeline file no longer reads.
-    pub fn restore_companion_columns(&self, saved: &CoexistingColumns) {
+    pub fn restore_coexisting_columns(&self, saved: &CoexistingColumns) {
         let mut named = self.field_names();
         named.extend(self.rules.expected_columns());
         let mut by_table = CoexistingColumns::new();
@@ -117,7 +117,7 @@ impl OutboxFields {
     }
 
     /// Returns the column names to save in the checkpoint, so that the next run can notice a renamed column.
-    pub fn companion_columns(&self) -> Arc<CoexistingColumns> {
+    pub fn coexisting_columns(&self) -> Arc<CoexistingColumns> {
         let mut seen = self.rules.lock();
         let known = seen.for_checkpoint.take();
         let listed = known.unwrap_or_else(|| Arc::new(seen.list_coexisting_columns()));

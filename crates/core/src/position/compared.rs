@@ -35,8 +35,8 @@ pub struct ComparedOutbox {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub id: Option<u32>,
     /// Whether the table was created after the pipeline's first start, and has had no event yet.
-    #[serde(skip_serializing_if = "Not::not")]
-    pub is_new: bool,
+    #[serde(rename = "is_new", skip_serializing_if = "Not::not")]
+    pub awaits_first_event: bool,
     /// Whether the pipeline has read a row under this name.
     #[serde(skip_serializing_if = "Not::not")]
     pub has_had_rows: bool,
@@ -194,7 +194,12 @@ impl ComparedOutboxes {
         self.answered_until = log_end.or(self.answered_until);
         for (name, refilled) in &refill.missed {
             if let Some(table) = self.tables.get_mut(name).map(Arc::make_mut) {
-                (table.missed, table.evidence, table.is_new, table.has_had_rows) = (None, None, false, true);
+                (
+                    table.missed,
+                    table.evidence,
+                    table.awaits_first_event,
+                    table.has_had_rows,
+                ) = (None, None, false, true);
                 table.known = match (table.known.take(), &refilled.first) {
                     (Some(mut known), Some((column, first))) if table.column.as_ref() == Some(column) => {
                         known.highest = known.highest.max(refilled.highest);

@@ -103,7 +103,8 @@ pub struct OutboxFacts {
     pub renamed_outboxes: BTreeMap<String, String>,
     /// For each renamed outbox with skipped rows, a time soon after the last such row, in microseconds since 1970.
     pub skipped_until_us: BTreeMap<String, i64>,
-    pub companion_columns: Arc<CoexistingColumns>,
+    #[serde(rename = "companion_columns")]
+    pub coexisting_columns: Arc<CoexistingColumns>,
     pub clock_offsets: Arc<ClockOffsets>,
 }
 
@@ -164,7 +165,7 @@ impl Serialize for ReaderIdentity {
         serialize_if_set(&mut map, "outbox_ids", &outboxes.outbox_ids)?;
         serialize_if_set(&mut map, "renamed_outboxes", &outboxes.renamed_outboxes)?;
         serialize_if_set(&mut map, "skipped_until_us", &outboxes.skipped_until_us)?;
-        serialize_if_set(&mut map, "companion_columns", &outboxes.companion_columns)?;
+        serialize_if_set(&mut map, "companion_columns", &outboxes.coexisting_columns)?;
         serialize_if_set(&mut map, "clock_offsets", &outboxes.clock_offsets)?;
         map.end()
     }

@@ -177,8 +177,8 @@ fn a_restart_hides_no_rename_and_takes_no_dropped_column_for_one() {
         for columns in runs {
             let next = pipeline(MANY_TABLES, processors);
             if let Some(last) = last {
-                let saved = last.source.outbox_fields().companion_columns();
-                next.source.outbox_fields().restore_companion_columns(&saved);
+                let saved = last.source.outbox_fields().coexisting_columns();
+                next.source.outbox_fields().restore_coexisting_columns(&saved);
             }
             let catalog = [("outbox", *columns), ("other", "payload zone")];
             last = Some(with_catalog(next, SelectedAs::Outbox, &catalog));
@@ -233,9 +233,9 @@ fn a_default_column_that_a_table_has_had_counts_as_named() {
                     &[("outbox", &format!("payload {columns}"))],
                 );
             } else if step == "restart" {
-                let saved = running.source.outbox_fields().companion_columns();
+                let saved = running.source.outbox_fields().coexisting_columns();
                 running = start();
-                running.source.outbox_fields().restore_companion_columns(&saved);
+                running.source.outbox_fields().restore_coexisting_columns(&saved);
             } else {
                 let event = row(&format!("{step} payload=1"));
                 outcome = outcome_in(&mut ProcessorChain::new(&running), &running, event);
@@ -255,13 +255,13 @@ fn the_checkpoint_keeps_the_columns_of_every_tenant_in_one_list() {
     let mut catalog = Vec::from_iter(names.iter().map(|name| (name.as_str(), "payload email")));
     let start = || pipeline(MANY_TABLES, &mask("email", ""));
     let first = with_catalog(start(), SelectedAs::Outbox, &catalog);
-    let saved = first.source.outbox_fields().companion_columns();
+    let saved = first.source.outbox_fields().coexisting_columns();
     assert_eq!(saved.len(), 1);
     let of_0_5_0 = serde_json::from_str(r#"{"public.tenant_999":{"email":["email","payload"]}}"#).unwrap();
     catalog[999].1 = "payload contact";
     for saved in [&*saved, &of_0_5_0] {
         let next = start();
-        next.source.outbox_fields().restore_companion_columns(saved);
+        next.source.outbox_fields().restore_coexisting_columns(saved);
         let next = with_catalog(next, SelectedAs::Outbox, &catalog);
         let renamed = row_of(SelectedAs::Outbox, "tenant_999", "payload=1 contact=a");
         assert_outcome(&next, renamed, "halts no column `email`");
@@ -285,8 +285,8 @@ fn a_dropped_masked_column_halts_no_later_start_but_a_row_with_an_unknown_column
         for columns in runs {
             let next = pipeline(ONE_TABLE, &mask("zone", ""));
             if let Some(last) = last {
-                let saved = last.source.outbox_fields().companion_columns();
-                next.source.outbox_fields().restore_companion_columns(&saved);
+                let saved = last.source.outbox_fields().coexisting_columns();
+                next.source.outbox_fields().restore_coexisting_columns(&saved);
             }
             last = Some(with_catalog(next, SelectedAs::Outbox, &[("outbox", *columns)]));
         }

@@ -31,7 +31,7 @@ pub(super) struct Relays {
     optional: JoinSet<OptionalSinkEnd>,
     fan_out: JoinSet<()>,
     /// Collects the positions of several sinks. Ends after their relays.
-    followers: JoinSet<()>,
+    position_collector: JoinSet<()>,
     /// Aborts the relays of optional sinks and quorum members.
     abort_optional: CancellationToken,
     /// Cancelled when a batch can no longer reach its quorum.
@@ -62,7 +62,7 @@ impl<P: PartsFactory> Supervisor<P> {
             required: JoinSet::new(),
             optional: JoinSet::new(),
             fan_out: JoinSet::new(),
-            followers: JoinSet::new(),
+            position_collector: JoinSet::new(),
             // A takeover by another instance aborts all sinks. A failed session aborts only the sinks that are not
             // required.
             abort_optional: signals.abandon.child_token(),
@@ -93,7 +93,7 @@ impl<P: PartsFactory> Supervisor<P> {
             &self.handles,
             acked,
             quorum_lost,
-            &mut relays.followers,
+            &mut relays.position_collector,
         );
         for ((sink_index, channels), configured) in sink_channels.into_iter().enumerate().zip(&self.sinks) {
             let span = self.sink_span(configured);
@@ -122,7 +122,7 @@ impl<P: PartsFactory> Supervisor<P> {
                 parts: Arc::clone(&self.parts),
                 combiner: Arc::clone(&fan_out.combiner),
                 audit: self.audit.clone(),
-                overtakable: is_shared,
+                may_miss_takeover: is_shared,
             };
             let run = optional.run(channels, stop, relays.abort_optional.clone());
             relays.optional.spawn(run.instrument(span));
@@ -140,7 +140,7 @@ impl<P: PartsFactory> Supervisor<P> {
     ) -> Relay<P::Sink> {
         let configured = &self.sinks[required.sink_index];
         // A transactional sink needs no takeover check, because its target fences the old instance.
-        let overtakable = is_shared && !configured.pipeline.sink.is_exactly_once();
+        let may_miss_takeover = is_shared && !configured.pipeline.sink.is_exactly_once();
         Relay::new(RelayParts {
             counted: configured.handles.counts.totals().events_to_reread_on_restart(),
             is_only_sink: self.sinks.len() == 1,
@@ -149,7 +149,7 @@ impl<P: PartsFactory> Supervisor<P> {
                 &self.audit,
                 (required.sink, required.window),
                 search_state,
-                overtakable,
+                may_miss_takeover,
             )
         })
     }
@@ -157,12 +157,12 @@ impl<P: PartsFactory> Supervisor<P> {
 
 impl Relays {
     /// Waits for the required sinks to end, then gives the other sinks at most the drain timeout. The session ends
-    /// early if more than `spare` of the other sinks fail permanently.
+    /// early if more than `tolerated_failures` of the other sinks fail permanently.
     pub(super) async fn join_all(
         mut self,
         stop: &CancellationToken,
         drain: Duration,
-        spare: usize,
+        tolerated_failures: usize,
     ) -> Result<RelayOutcomes, JoinError> {
         let mut required = Vec::new();
         let mut optional = Vec::<OptionalSinkEnd>::new();
@@ -197,7 +197,7 @@ impl Relays {
                     if optional.last().is_some_and(is_suspended) {
                         stop.cancel();
                         self.abort_optional.cancel();
-                    } else if given_up > spare {
+                    } else if given_up > tolerated_failures {
                         stop.cancel();
                     }
                 }
@@ -217,7 +217,7 @@ impl Relays {
                 }
             }
         }
-        while let Some(ended) = self.followers.join_next().await {
+        while let Some(ended) = self.position_collector.join_next().await {
             ended?;
         }
         Ok(RelayOutcomes {

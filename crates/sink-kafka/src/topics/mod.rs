@@ -161,16 +161,16 @@ impl TopicCatalog {
 
     /// Adds the new topics among `upcoming` to the look-up of a new topic. Otherwise it does not read the list.
     pub(crate) fn add_upcoming_topics(&mut self, upcoming: &mut dyn Iterator<Item = Arc<str>>) {
-        let is_new = |name: &Arc<str>| !self.known.contains_key(name) && !self.missing.contains_key(name);
+        let is_unknown = |name: &Arc<str>| !self.known.contains_key(name) && !self.missing.contains_key(name);
         if self
             .needed
             .as_ref()
-            .is_some_and(|needed| needed.task.is_none() && is_new(&needed.name))
+            .is_some_and(|needed| needed.task.is_none() && is_unknown(&needed.name))
         {
             while self.wanted.len() < MAX_AT_ONCE
                 && let Some(name) = upcoming.next()
             {
-                self.wanted.extend(Some(name).filter(is_new));
+                self.wanted.extend(Some(name).filter(is_unknown));
             }
         }
     }

@@ -50,7 +50,7 @@ use super::monitor::lookup::{CatalogLookup, LookupAnswer};
 use super::pgoutput::encoding::{Encoding, TranscodedMessage, Transcoder};
 use super::pgoutput::{PgoutputMessage, decode};
 use super::publication::adoption::is_add_table_message_prefix;
-use super::start::same_log_check::{SameLogCheck, SameLogStatus, log_identity_marker_of_message};
+use super::start::same_log_check::{SameLogCheck, SameLogStatus, landmark_of_message};
 use super::stream::commit_wait::CommitGate;
 use super::stream::socket::BACKLOG_LAG;
 
@@ -510,7 +510,7 @@ impl PgoutputAssembler {
 
     /// Moves the position past a message outside a transaction. Returns false if the message was already processed.
     fn advance_past_message_if_new(&mut self, end: Lsn, sent: &[u8]) -> Result<bool, PostgresError> {
-        let landmark = log_identity_marker_of_message(end, sent);
+        let landmark = landmark_of_message(end, sent);
         self.verify_log_identity(|| landmark)?;
         let is_past_position = end > self.position.base;
         if is_past_position {

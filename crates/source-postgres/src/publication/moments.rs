@@ -114,8 +114,8 @@ impl PublicationCoverage<'_> {
         };
         for table in self.named_outboxes().filter(was_selected) {
             let name = table.name.to_string();
-            let is_new = before.outbox_ids.as_ref().is_some_and(|ids| !ids.contains(&table.oid));
-            if table.unlogged.is_none() && is_new {
+            let is_new_table = before.outbox_ids.as_ref().is_some_and(|ids| !ids.contains(&table.oid));
+            if table.unlogged.is_none() && is_new_table {
                 moments.push(Moment::Created {
                     table: name.clone(),
                     id: Some(table.oid),
@@ -129,7 +129,7 @@ impl PublicationCoverage<'_> {
             } else if !before.is_other_publication
                 && before
                     .revision
-                    .is_some_and(|revision| self.may_have_lacked(revision, table, is_new))
+                    .is_some_and(|revision| self.may_have_lacked(revision, table, is_new_table))
             {
                 format!("it has joined publication `{publication}` anew")
             } else {

@@ -127,12 +127,12 @@ impl PublicationCoverage<'_> {
     }
 
     /// Whether the publication may have existed without this outbox since it was as `before`. The stream itself shows whether
-    /// anything was written while there was no publication. `is_new` says that the pipeline has not seen the table yet.
-    pub(super) fn may_have_lacked(&self, before: PublicationRevision, table: &TableFacts, is_new: bool) -> bool {
+    /// anything was written while there was no publication. `is_new_table` says that the pipeline has not seen the table yet.
+    pub(super) fn may_have_lacked(&self, before: PublicationRevision, table: &TableFacts, is_new_table: bool) -> bool {
         let Some(rows) = self.rows.as_ref().filter(|rows| rows.id != before.id) else {
             return self
                 .late_entries(before, table)
-                .any(|entry| !(is_new && entry.is_from_naming));
+                .any(|entry| !(is_new_table && entry.is_from_naming));
         };
         let is_from_start = |entry: &PublicationEntry| entry.added_by == rows.set_by && entry.covers(table);
         !self.publication.as_ref().is_some_and(|found| found.all_tables) && !rows.entries.iter().any(is_from_start)

@@ -65,15 +65,15 @@ impl SameLogCheck {
     /// # Errors
     /// The log is another one.
     pub(crate) fn compare_log_entry(&mut self, found: Landmark) -> Result<SameLogStatus, PostgresError> {
-        let is_new = found.is_after(self.base);
+        let is_past_position = found.is_after(self.base);
         if self.is_expected && found.is_same(self.landmark) {
             self.is_expected = false;
-        } else if self.is_expected && (is_new || found.sort_key() >= self.landmark.sort_key()) {
+        } else if self.is_expected && (is_past_position || found.sort_key() >= self.landmark.sort_key()) {
             return Err(self.missing_log_entry_error());
-        } else if !is_new && !self.is_older_than_saved_landmark(found) {
+        } else if !is_past_position && !self.is_older_than_saved_landmark(found) {
             return Err(self.log_mismatch_error(format!("it has {found}, which tailpost has not read")));
         }
-        Ok(if is_new {
+        Ok(if is_past_position {
             SameLogStatus::Yes
         } else {
             SameLogStatus::NotYet
@@ -121,7 +121,7 @@ impl SameLogCheck {
 }
 
 /// The landmark for a message outside a transaction. `sent` is the whole pgoutput message, or empty if it was too large.
-pub(crate) fn log_identity_marker_of_message(end: Lsn, sent: &[u8]) -> Landmark {
+pub(crate) fn landmark_of_message(end: Lsn, sent: &[u8]) -> Landmark {
     let checksum = crc32fast::hash(sent);
     Landmark::Message { end, checksum }
 }

@@ -10,7 +10,7 @@ use tailpost_core::position::{Landmark, Lsn};
 use tailpost_table_access::bytea;
 use tokio::time::timeout;
 
-use super::same_log_check::{SameLogCheck, SameLogStatus, log_identity_marker_of_message};
+use super::same_log_check::{SameLogCheck, SameLogStatus, landmark_of_message};
 use crate::connection::client::ReplicationClient;
 use crate::connection::control::{quote_identifier, quote_literal};
 use crate::error::PostgresError;
@@ -72,11 +72,7 @@ pub(crate) async fn verify_same_log(
     };
     for row in decode_from_slot_copy(client, config, start, &format!("'{end}', NULL"), landmarks).await? {
         let cell = row.into_iter().flatten().next().unwrap_or_default();
-        let Some(found) = bytea::parse(cell.into())
-            .ok()
-            .as_ref()
-            .and_then(parse_log_identity_marker)
-        else {
+        let Some(found) = bytea::parse(cell.into()).ok().as_ref().and_then(parse_landmark) else {
             return Err(PostgresError::Client(PostgresClientError::Unexpected {
                 found: "an invalid change from pg_logical_slot_peek_binary_changes()".to_owned(),
                 expected: "the start of a transaction, or a message",
@@ -89,11 +85,11 @@ pub(crate) async fn verify_same_log(
     same_log_check.observe_log_sent_up_to(end).map(drop)
 }
 
-fn parse_log_identity_marker(message: &Bytes) -> Option<Landmark> {
+fn parse_landmark(message: &Bytes) -> Option<Landmark> {
     // A message's prefix may be in another encoding, so only its position is read: it follows the tag and the flags.
     if let [b'M', _, rest @ ..] = &message[..] {
         let end = Lsn(u64::from_be_bytes(*rest.first_chunk()?));
-        return Some(log_identity_marker_of_message(end, message));
+        return Some(landmark_of_message(end, message));
     }
     match decode(message).ok()? {
         PgoutputMessage::Begin {

@@ -145,16 +145,16 @@ fn is_copy(counter: &IdCounter, number: i64, row: RecentRow, follows_copy: bool)
     }
 }
 
-/// Notes a row, and returns the suffix of its id. `is_new` says whether a row with a used number is no earlier event.
+/// Notes a row, and returns the suffix of its id. `is_other_event` says whether a row with a used number is no earlier event.
 fn judge(
     counter: &mut IdCounter,
     row: NumberedRow,
     is_judged: bool,
-    is_new: impl FnOnce(&IdCounter) -> bool,
+    is_other_event: impl FnOnce(&IdCounter) -> bool,
 ) -> Option<i64> {
     let is_stored = row.order == STORED;
     let is_used = !is_judged && !is_stored && has_used(counter, row);
-    if is_used && is_new(counter) {
+    if is_used && is_other_event(counter) {
         begin_generation(counter, row);
         counter.is_emptied = false;
     }
@@ -288,13 +288,13 @@ impl IdGenerations {
                 order,
             };
             let describe = || table.columns.describe(values, commit_us);
-            let is_new = |counter: &IdCounter| {
+            let is_other_event = |counter: &IdCounter| {
                 let is_old = commit_us <= counters.backfilled_us
                     || is_copy(counter, number, describe(), self.copying == Some(order));
                 self.copying = is_old.then_some(order);
                 !is_old
             };
-            let label = judge(counter, row, is_judged, is_new);
+            let label = judge(counter, row, is_judged, is_other_event);
             if !is_judged
                 && counter.first_rows.len() < MAX_FIRST_ROWS
                 && counter.first_rows.iter().all(|(first, _)| *first != number)
@@ -463,12 +463,14 @@ mod tests {
             ),
             ("a row that is put back", vec![1, 2, 3], (2, 0), false, false),
         ];
-        for (case, earlier, (number, delay), is_new, has_suffix) in cases {
+        for (case, earlier, (number, delay), is_other_event, has_suffix) in cases {
             let mut counter = IdCounter::default();
             for (at, number) in earlier.iter().enumerate() {
                 assert_eq!(judge(&mut counter, row(at, *number), false, |_| true), None, "{case}");
             }
-            let label = judge(&mut counter, row(earlier.len() + delay, number), false, |_| is_new);
+            let label = judge(&mut counter, row(earlier.len() + delay, number), false, |_| {
+                is_other_event
+            });
             assert_eq!(label.is_some(), has_suffix, "{case}");
         }
     }

@@ -204,9 +204,9 @@ impl RunHistoryRecorder {
         if stamped.retention.first_run != self.first_run {
             Arc::make_mut(stamped).retention.first_run.clone_from(&self.first_run);
         }
-        let columns = self.fields.companion_columns();
-        if stamped.outboxes.companion_columns != columns {
-            Arc::make_mut(stamped).outboxes.companion_columns = columns;
+        let columns = self.fields.coexisting_columns();
+        if stamped.outboxes.coexisting_columns != columns {
+            Arc::make_mut(stamped).outboxes.coexisting_columns = columns;
         }
         if let Some(mut kept) = stamped.retention.kept_log.filter(|kept| kept.since_us < slot_made_us) {
             kept.since_us = slot_made_us;

@@ -172,7 +172,7 @@ impl StartFacts<'_> {
                 outbox_ids: BTreeSet::new(),
                 renamed_outboxes: BTreeMap::new(),
                 skipped_until_us: outboxes.skipped_until_us.clone(),
-                companion_columns: outboxes.companion_columns.clone(),
+                coexisting_columns: outboxes.coexisting_columns.clone(),
                 clock_offsets: outboxes.clock_offsets.clone(),
             },
         }

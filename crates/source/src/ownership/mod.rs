@@ -279,7 +279,7 @@ impl PipelineIdentity {
             .zip(self.role.context())
         {
             let fields = context.traces.pipeline.source.outbox_fields();
-            fields.restore_companion_columns(&saved.outboxes.companion_columns);
+            fields.restore_coexisting_columns(&saved.outboxes.coexisting_columns);
         }
         let traces = match (&from, self.role.context()) {
             (None, Some(context)) => Box::pin(context.traces.find_earlier_runs()).await,

@@ -53,7 +53,8 @@ impl Comparison {
             Moment::DeletedBeforeJoining { table, place } => {
                 let name = fold_name(&table, case);
                 // The deleted rows of an older table were never this pipeline's events.
-                if self.outboxes.change(&name, now).facts.is_new && Some(place) > self.outboxes.common().answered_until
+                if self.outboxes.change(&name, now).facts.awaits_first_event
+                    && Some(place) > self.outboxes.common().answered_until
                 {
                     self.note_rows_deleted_before_joining(&name);
                 }
@@ -108,7 +109,7 @@ impl Comparison {
         }
         self.doubt(Arc::clone(&evidence.cause));
         let outbox = self.outboxes.change(name, self.clock);
-        if let Some(id) = outbox.facts.id.filter(|_| outbox.facts.is_new) {
+        if let Some(id) = outbox.facts.id.filter(|_| outbox.facts.awaits_first_event) {
             self.schedule.late_tables.watch(name, id);
         }
         if !outbox.halts() {
@@ -137,7 +138,7 @@ impl Comparison {
         let facts = &mut outbox.facts;
         // A restart reports the same creation again.
         let is_known = match &facts.comeback {
-            _ if id.is_some() => facts.id == id && (facts.is_new || facts.comeback.is_some()),
+            _ if id.is_some() => facts.id == id && (facts.awaits_first_event || facts.comeback.is_some()),
             Some(comeback) => place <= comeback.decided_at,
             None => false,
         };
@@ -147,7 +148,7 @@ impl Comparison {
         }
         let earlier_id = facts.id.filter(|earlier| Some(*earlier) != id).or(outbox.former_id);
         let follows_rename = earlier_id.is_some_and(|earlier| renamed_ids.contains(&earlier));
-        (facts.id, facts.is_new, facts.evidence) = (id, !is_comeback, None);
+        (facts.id, facts.awaits_first_event, facts.evidence) = (id, !is_comeback, None);
         if is_comeback {
             facts.comeback = Some(restore::expect_dump(Comeback {
                 follows_rename,
@@ -225,7 +226,7 @@ impl Comparison {
             let outbox = self.outboxes.change(name, self.clock);
             outbox.note_sent(span.map(|(_, top)| top));
             if held.batch.is_some() {
-                (outbox.facts.has_had_rows, outbox.facts.is_new) = (true, false);
+                (outbox.facts.has_had_rows, outbox.facts.awaits_first_event) = (true, false);
             }
         }
         if held.batch.is_none() {

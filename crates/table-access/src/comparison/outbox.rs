@@ -187,7 +187,7 @@ impl Outbox {
         match (earlier.as_ref(), column) {
             (earlier, now) if earlier == now => {}
             // No column can hide a row of a table that was created empty.
-            (None, _) if self.facts.is_new => {}
+            (None, _) if self.facts.awaits_first_event => {}
             // A changed row filter explains a new entry of the publication.
             (Some(earlier), Some(now)) if earlier.filter != now.filter && earlier.checksum != now.checksum => {
                 self.facts.evidence.take_if(|evidence| !evidence.is_certain);
@@ -521,7 +521,7 @@ impl Outbox {
     pub(super) fn age(&self) -> TableAge {
         match &self.facts.comeback {
             Some(_) => TableAge::Rebuilt,
-            None if self.facts.is_new => TableAge::New {
+            None if self.facts.awaits_first_event => TableAge::New {
                 can_be_backfilled: self.listed.as_ref().is_some_and(|listed| listed.can_be_backfilled),
             },
             None => TableAge::Established,

@@ -39,7 +39,7 @@ fn missed_outboxes(past: PipelinePast<'_>) -> BTreeMap<Arc<str>, RefilledOutbox>
     let missed = compared.into_iter().flat_map(|compared| compared.missed_rows());
     let refilled = missed.map(|(name, table, missed)| {
         let refilled = RefilledOutbox {
-            has_had_no_event: table.is_new,
+            has_had_no_event: table.awaits_first_event,
             first: missed.first.clone(),
             highest: None,
         };

@@ -27,7 +27,7 @@ pub(in crate::supervisor) struct OptionalSink<P> {
     pub(in crate::supervisor) parts: Arc<P>,
     pub(in crate::supervisor) combiner: Arc<ProgressCombiner>,
     pub(in crate::supervisor) audit: AuditHandle,
-    pub(in crate::supervisor) overtakable: bool,
+    pub(in crate::supervisor) may_miss_takeover: bool,
     pub(in crate::supervisor) in_quorum: bool,
     /// Initial state of the search for a refused record. Only quorum members carry it over, because only their batches
     /// are read again.
@@ -175,7 +175,7 @@ impl<P: PartsFactory> OptionalSink<P> {
             &self.audit,
             (sink, window),
             search_state,
-            self.overtakable,
+            self.may_miss_takeover,
         );
         let relay = Relay::new(parts);
         let RelayOutcome { end, search_state, .. } =
