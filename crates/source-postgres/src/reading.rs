@@ -95,7 +95,7 @@ pub(crate) async fn read_wal(
     (assembler.past, assembler.read_rows) = (open.history, log.batches.read_rows.clone());
     assembler.renamed_row_policy = terms.purpose.into();
     assembler.mistakes.halts_at_other_case = terms.purpose == StreamPurpose::Pipeline && !open.may_skip_unusable_events;
-    assembler.commits.has_synchronous_standbys = has_synchronous_standbys.unwrap_or(true);
+    assembler.commits.has_synchronous_standbys = has_synchronous_standbys.unwrap_or(server.had_synchronous_standbys);
     assembler.catch_up = request
         .report
         .dev_catch_up()

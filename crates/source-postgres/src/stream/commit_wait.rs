@@ -11,6 +11,7 @@ use tokio::time::Instant;
 use tokio_postgres::types::Type;
 
 use super::WalStream;
+use crate::connection::client::ReplicationClient;
 use crate::connection::control::{ControlConnection, column_value, first_cell};
 use crate::error::PostgresError;
 
@@ -84,15 +85,22 @@ impl WalStream {
 /// that has other settings, and on which the undone transactions have ended too.
 const IS_OWN_SERVER: &str = "EXISTS (SELECT FROM pg_get_replication_slots() WHERE active_pid = $1)";
 
+const HAS_SYNCHRONOUS_STANDBYS: &str = "current_setting('synchronous_standby_names') <> '' AND NOT pg_is_in_recovery()";
+
+/// Asks on the connection that is about to stream. A walsender that fails early is gone before anybody else can ask for it,
+/// but its events before the failure must still pass.
+pub(crate) async fn ask_for_synchronous_standbys(client: &mut ReplicationClient) -> Result<bool, PostgresError> {
+    let rows = client.query(&format!("SELECT {HAS_SYNCHRONOUS_STANDBYS}")).await?;
+    Ok(rows.into_iter().flatten().flatten().next().as_deref() != Some("f"))
+}
+
 /// `None` if the server has no walsender with this `pid`.
 pub(crate) async fn query_has_synchronous_standbys(
     control: &ControlConnection,
     pid: i32,
 ) -> Result<Option<bool>, PostgresError> {
     const ACTION: &str = "check whether commits wait for a standby";
-    let sql = format!(
-        "SELECT CASE WHEN {IS_OWN_SERVER} THEN current_setting('synchronous_standby_names') <> '' AND NOT pg_is_in_recovery() END"
-    );
+    let sql = format!("SELECT CASE WHEN {IS_OWN_SERVER} THEN {HAS_SYNCHRONOUS_STANDBYS} END");
     first_cell(
         &control.query_typed_rows(ACTION, &sql, &[(&pid, Type::INT4)]).await?,
         ACTION,
