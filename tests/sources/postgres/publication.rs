@@ -326,7 +326,7 @@ fn a_concurrently_created_publication_is_used_only_if_it_has_the_tables() {
         let mut admin = bed.admin();
         eventually(DEADLINE, "it waits for the other's transaction", || {
             let sql = "SELECT count(*) FROM pg_stat_activity \
-                       WHERE datname = current_database() AND wait_event_type = 'Lock' AND query LIKE 'CREATE PUBLICATION%'";
+                       WHERE datname = current_database() AND wait_event_type = 'Lock' AND query LIKE '%CREATE PUBLICATION%'";
             admin.query_one(sql, &[]).unwrap().get::<_, i64>(0) == 1
         });
         making.commit().unwrap();
