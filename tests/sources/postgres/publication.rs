@@ -299,6 +299,8 @@ fn rows_and_columns_that_a_publication_leaves_out_are_reported() {
         let warning = relay.wait_log(text);
         assert!(warning.contains("WARN"), "{warning}");
     }
+    // An earlier row would count as a waiting row of the first start.
+    relay.wait_log("streaming");
     app.batch_execute("INSERT INTO o VALUES (1, 1, 'x', 'a'), (2, 2, 'y', 'b')")
         .unwrap();
     relay.wait_halted(&["`aggregate_id`, but the log does not", "`key: null`"]);
