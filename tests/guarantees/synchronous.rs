@@ -68,6 +68,27 @@ fn tailpost_never_acts_as_a_synchronous_standby_and_its_slot_still_advances() {
 }
 
 #[test]
+fn with_synchronous_standbys_a_failing_walsender_halts_the_pipeline_after_its_last_event() {
+    let server = OwnServer::postgres("-c synchronous_commit=local -c synchronous_standby_names=away");
+    let bed = TestBed::on(server.addresses(), &variable("TAILPOST_TEST_KAFKA"));
+    bed.run("CREATE TABLE o (id serial PRIMARY KEY, aggregate_id text DEFAULT 'k', payload text)");
+    let mut relay = bed.outboxes("public.o");
+    relay.run_once();
+    let (insert, publication) = ("INSERT INTO o (payload) VALUES", &bed.publication);
+    for statement in [
+        format!("{insert} ('1')"),
+        format!("DROP PUBLICATION {publication}"),
+        format!("{insert} ('2')"),
+        format!("CREATE PUBLICATION {publication} FOR TABLE o"),
+    ] {
+        bed.admin().batch_execute(&statement).unwrap();
+    }
+    relay.start();
+    relay.wait_halted(&["--refill"]);
+    assert_eq!(bed.values(1), ["1"]);
+}
+
+#[test]
 fn an_event_waits_as_long_as_its_commit_waits_for_a_standby() {
     let server = OwnServer::postgres("-c synchronous_commit=local");
     let bed = TestBed::on(server.addresses(), &variable("TAILPOST_TEST_KAFKA"));

@@ -53,7 +53,8 @@ pub(crate) async fn read_wal(
         // The stream may end before the monitor's first report.
         monitor::horizon::report_open_transactions(&control, horizons.as_ref()).await?;
     }
-    let has_synchronous_standbys = stream::commit_wait::query_has_synchronous_standbys(&control, link.pid()).await?;
+    let has_synchronous_standbys =
+        stream::commit_wait::query_has_synchronous_standbys(&control, server.server_started_us).await?;
     let (observed_sender, observed) = watch::channel(PostgresObservation::default());
     let (lookups, requests) = monitor::lookup::channel();
     let (state, stream) = watch::channel(StreamState {
@@ -65,6 +66,7 @@ pub(crate) async fn read_wal(
         selector: selector.clone(),
         source_handle: log.source_handle.clone(),
         report: request.report.clone(),
+        server_started_us: server.server_started_us,
         seen: open.seen,
         moments: moments.clone(),
         stream,
@@ -95,7 +97,7 @@ pub(crate) async fn read_wal(
     (assembler.past, assembler.read_rows) = (open.history, log.batches.read_rows.clone());
     assembler.renamed_row_policy = terms.purpose.into();
     assembler.mistakes.halts_at_other_case = terms.purpose == StreamPurpose::Pipeline && !open.may_skip_unusable_events;
-    assembler.commits.has_synchronous_standbys = has_synchronous_standbys.unwrap_or(server.had_synchronous_standbys);
+    assembler.commits.has_synchronous_standbys = has_synchronous_standbys.unwrap_or(true);
     assembler.catch_up = request
         .report
         .dev_catch_up()

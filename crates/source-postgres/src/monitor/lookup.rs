@@ -99,7 +99,7 @@ impl LookupRequest {
         self,
         control: &ControlConnection,
         publication: &str,
-        walsender_pid: i32,
+        server_started_us: i64,
     ) -> Result<(), (Self, PostgresError)> {
         let found = match &self.lookup {
             CatalogLookup::Table(relation) => query_catalog_entry(control, *relation, publication)
@@ -111,7 +111,9 @@ impl LookupRequest {
             CatalogLookup::Adoption { xid } => journal::journal_lists_transaction(control, publication, *xid)
                 .await
                 .map(|is_genuine| LookupAnswer::Adoption { is_genuine }),
-            CatalogLookup::Snapshot => query_snapshot(control, walsender_pid).await.map(LookupAnswer::Snapshot),
+            CatalogLookup::Snapshot => query_snapshot(control, server_started_us)
+                .await
+                .map(LookupAnswer::Snapshot),
         };
         match found {
             Err(error) if error.recovery_action() == RecoveryAction::Retry => return Err((self, error)),

@@ -111,6 +111,8 @@ pub(crate) struct PostgresMonitor {
     pub(crate) selector: ChangeSelector,
     pub(crate) source_handle: SourceHandle,
     pub(crate) report: TableCoverageReport,
+    /// Identifies the server of the stream.
+    pub(crate) server_started_us: i64,
     /// The catalog when the stream started.
     pub(crate) seen: SeenCatalog,
     pub(crate) moments: CatalogMoments,
@@ -215,9 +217,9 @@ impl PostgresMonitor {
                         Some(xid) => check_catalog_for(xid, &control, observed, tables).await,
                         None => Ok(()),
                     };
-                    let pid = self.stream.borrow().pid;
+                    let (publication, started_us) = (&self.starter.config.publication, self.server_started_us);
                     let answered = match checked {
-                        Ok(()) => request.query_and_answer(&control, &self.starter.config.publication, pid).await,
+                        Ok(()) => request.query_and_answer(&control, publication, started_us).await,
                         Err(error) => Err((request, error)),
                     };
                     answered.map_err(|(request, error)| {
@@ -266,8 +268,7 @@ impl PostgresMonitor {
         control: &ControlConnection,
         observed: &watch::Sender<PostgresObservation>,
     ) -> Result<(), PostgresError> {
-        let pid = self.stream.borrow().pid;
-        let found = commit_wait::query_has_synchronous_standbys(control, pid).await?;
+        let found = commit_wait::query_has_synchronous_standbys(control, self.server_started_us).await?;
         observed.send_if_modified(|observed| {
             found.is_some() && std::mem::replace(&mut observed.has_synchronous_standbys, found) != found
         });

@@ -43,7 +43,7 @@ use crate::publication::age::{passes_missing_publication, probe_changes};
 use crate::publication::moments::SeenCatalog;
 use crate::publication::{PublicationCoverage, readers};
 use crate::reading::read_wal;
-use crate::stream::commit_wait::ask_for_synchronous_standbys;
+use crate::stream::commit_wait::ask_for_server_start;
 use crate::stream::socket::ReplicationSocket;
 
 /// A server, and the pipeline that wants to read its slot.
@@ -58,8 +58,8 @@ pub struct WalServer {
     /// A stream at the slot's position, which locks the slot against other readers.
     pub(super) holding: Option<ReplicationSocket>,
     pub(super) past: ReaderPast,
-    /// Whether the server had synchronous standbys just before the stream was started.
-    pub(crate) had_synchronous_standbys: bool,
+    /// When the server of the stream was started. It is 0 until there is a stream.
+    pub(crate) server_started_us: i64,
     /// The warning that the publication may have missed rows since the last run.
     pub(super) missed_rows_warning: Option<String>,
     pub(super) may_alter_publication: bool,
@@ -152,7 +152,7 @@ impl WalServer {
             client: Some(client),
             holding: None,
             past: ReaderPast::default(),
-            had_synchronous_standbys: true,
+            server_started_us: 0,
             missed_rows_warning: None,
             may_alter_publication: false,
             has_first_start_note: false,
@@ -232,7 +232,7 @@ impl WalServer {
     /// Starts the stream. If another process has taken the slot meanwhile, the error says who that is.
     pub(super) async fn start_stream(&mut self, from: Lsn) -> Result<ReplicationSocket, PostgresError> {
         let mut client = self.take_client().await?;
-        self.had_synchronous_standbys = ask_for_synchronous_standbys(&mut client).await?;
+        self.server_started_us = ask_for_server_start(&mut client).await?;
         match self.reached.starter.start_stream(client, from, None).await {
             Err(error) if error.is_slot_in_use() => {
                 let slot = self.reached.control.query_slot(&self.config.slot).await?;

@@ -5,6 +5,7 @@
 
 use std::time::Duration;
 
+use tailpost_clients::postgres::PostgresClientError;
 use tailpost_core::report::{diagnosis, log_failure};
 use tailpost_source::LogChannel;
 use tokio::time::Instant;
@@ -81,43 +82,53 @@ impl WalStream {
     }
 }
 
-/// The condition that the server has the walsender with the process id `$1`. After a failover, the address leads to a server
-/// that has other settings, and on which the undone transactions have ended too.
-const IS_OWN_SERVER: &str = "EXISTS (SELECT FROM pg_get_replication_slots() WHERE active_pid = $1)";
+/// When the server was started, in microseconds. After a failover, the address leads to another server, which has other settings
+/// and on which the undone transactions have ended too. The walsender cannot identify the server, because it may fail before
+/// the stream has handed over its last events.
+const STARTED_US: &str = "(extract(epoch FROM pg_postmaster_start_time()) * 1000000)::int8";
 
-const HAS_SYNCHRONOUS_STANDBYS: &str = "current_setting('synchronous_standby_names') <> '' AND NOT pg_is_in_recovery()";
-
-/// Asks on the connection that is about to stream. A walsender that fails early is gone before anybody else can ask for it,
-/// but its events before the failure must still pass.
-pub(crate) async fn ask_for_synchronous_standbys(client: &mut ReplicationClient) -> Result<bool, PostgresError> {
-    let rows = client.query(&format!("SELECT {HAS_SYNCHRONOUS_STANDBYS}")).await?;
-    Ok(rows.into_iter().flatten().flatten().next().as_deref() != Some("f"))
+/// Asks on the connection that is about to stream.
+pub(crate) async fn ask_for_server_start(client: &mut ReplicationClient) -> Result<i64, PostgresError> {
+    let rows = client.query(&format!("SELECT {STARTED_US}")).await?;
+    let cell = rows.into_iter().flatten().flatten().next();
+    cell.and_then(|text| text.parse().ok()).ok_or_else(|| {
+        PostgresError::Client(PostgresClientError::Unexpected {
+            found: "an invalid reply to pg_postmaster_start_time()".to_owned(),
+            expected: "a time",
+        })
+    })
 }
 
-/// `None` if the server has no walsender with this `pid`.
+/// `None` if this is not the server that was started at `server_started_us`.
 pub(crate) async fn query_has_synchronous_standbys(
     control: &ControlConnection,
-    pid: i32,
+    server_started_us: i64,
 ) -> Result<Option<bool>, PostgresError> {
     const ACTION: &str = "check whether commits wait for a standby";
-    let sql = format!("SELECT CASE WHEN {IS_OWN_SERVER} THEN {HAS_SYNCHRONOUS_STANDBYS} END");
+    let sql = format!(
+        "SELECT CASE WHEN {STARTED_US} = $1 THEN current_setting('synchronous_standby_names') <> '' AND NOT pg_is_in_recovery() END"
+    );
     first_cell(
-        &control.query_typed_rows(ACTION, &sql, &[(&pid, Type::INT4)]).await?,
+        &control
+            .query_typed_rows(ACTION, &sql, &[(&server_started_us, Type::INT8)])
+            .await?,
         ACTION,
     )
 }
 
-/// `None` if the server has no walsender with this `pid`.
+/// `None` if this is not the server that was started at `server_started_us`.
 pub(crate) async fn query_snapshot(
     control: &ControlConnection,
-    pid: i32,
+    server_started_us: i64,
 ) -> Result<Option<TransactionSnapshot>, PostgresError> {
     const ACTION: &str = "check which commits have ended";
     let sql = format!(
         "SELECT pg_snapshot_xmax(s)::text::int8, ARRAY(SELECT pg_snapshot_xip(s)::text::int8) FROM pg_current_snapshot() s \
-         WHERE {IS_OWN_SERVER}"
+         WHERE {STARTED_US} = $1"
     );
-    let rows = control.query_typed_rows(ACTION, &sql, &[(&pid, Type::INT4)]).await?;
+    let rows = control
+        .query_typed_rows(ACTION, &sql, &[(&server_started_us, Type::INT8)])
+        .await?;
     let Some(row) = rows.first() else {
         return Ok(None);
     };
