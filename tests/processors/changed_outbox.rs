@@ -6,7 +6,7 @@ use crate::support::beds::kept_rows::{self, FROM_NOW, Writer, insert};
 use crate::support::cli::tailpost;
 use crate::support::kafka::Record;
 use crate::support::relay::Relay;
-use crate::support::{ANY_OUTBOX, Bed, DEAD_LETTERS, Db, EditText, Event, over_each};
+use crate::support::{ANY_OUTBOX, Bed, DEAD_LETTERS, DEADLINE, Db, EditText, Event, eventually, over_each};
 
 fn with_columns(bed: &Bed, start: &str, columns: &str) -> String {
     let pipeline = kept_rows::pipeline(bed, start, DEAD_LETTERS.trim());
@@ -14,9 +14,14 @@ fn with_columns(bed: &Bed, start: &str, columns: &str) -> String {
 }
 
 fn reload(relay: &mut Relay, pipeline: &str) {
+    let streams = relay.count_log("streaming");
     relay.rewrite(pipeline);
     let ended = tailpost(["reload", "--http", &relay.http()]);
     assert_eq!(ended.code, 0, "{ended:?}");
+    // The command returns before the old pipeline has stopped, and that one is still ready.
+    eventually(DEADLINE, "the new pipeline's stream", || {
+        relay.count_log("streaming") > streams
+    });
     relay.wait_ready();
 }
 
