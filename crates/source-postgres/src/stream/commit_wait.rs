@@ -87,7 +87,7 @@ impl WalStream {
 /// the stream has handed over its last events.
 const STARTED_US: &str = "(extract(epoch FROM pg_postmaster_start_time()) * 1000000)::int8";
 
-/// Asks on the connection that is about to stream.
+/// Reads the server's start time on the replication connection, before the stream begins.
 pub(crate) async fn ask_for_server_start(client: &mut ReplicationClient) -> Result<i64, PostgresError> {
     let rows = client.query(&format!("SELECT {STARTED_US}")).await?;
     let cell = rows.into_iter().flatten().flatten().next();

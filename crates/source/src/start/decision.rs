@@ -211,7 +211,7 @@ impl StartTerms {
     }
 }
 
-/// What a first start does with the rows that wait in the outboxes.
+/// Says whether a first start sends or skips the rows that are already in the outbox tables.
 #[derive(Debug)]
 pub enum WaitingRows {
     /// No row waits, the log brings the rows, or the pipeline file decides.

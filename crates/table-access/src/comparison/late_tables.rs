@@ -37,7 +37,7 @@ struct LateTable {
 enum DeleteCount {
     Due,
     Asked,
-    /// The log has each counted row before this place, unless it lacks that row.
+    /// The number of deleted rows, and the end of the log after they were counted.
     Answered(u64, LogEnd),
     Judged,
 }
