@@ -2,9 +2,11 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
+use std::time::Duration;
 
 use serde_json::Value;
 
+use crate::support::faults::proxy::Proxy;
 use crate::support::relay::Relay;
 use crate::support::{ANY_OUTBOX, DEADLINE, EditText, Emit, TestBed, eventually};
 
@@ -167,6 +169,35 @@ fn a_table_that_an_administrator_adds_alerts_only_if_rows_were_deleted_before() 
     assert_eq!(bed.values(2), numbers(2));
     let alert = relay.wait_not_captured(&["`public.o_c`", "deleted before it joined"]);
     assert!(!alert.contains("o_b"), "{alert}");
+}
+
+/// Each table's first row makes tailpost read the catalog, and the next table is created between those queries.
+#[test]
+fn a_table_that_joins_late_while_the_catalog_is_read_is_noticed() {
+    const TABLES: usize = 30;
+    let bed = TestBed::new();
+    bed.run(&format!("CREATE TABLE o_a {COLUMNS}"));
+    let (mut admin, publication) = (bed.admin(), &bed.publication);
+    let create = format!("CREATE PUBLICATION {publication} FOR TABLE o_a WITH (publish = 'insert')");
+    admin.batch_execute(&create).unwrap();
+    let address = bed.postgres.url.split_once('@').unwrap().1.split('/').next().unwrap();
+    let proxy = Proxy::with_latency("127.0.0.1:0", Duration::from_millis(10));
+    proxy.forward_to(address);
+    let pipeline = bed.fill(&ANY_OUTBOX.edit("<outbox>", "tables: ['public.o_*']"));
+    let mut relay = bed.relay(&pipeline.edit(address, &proxy.address()));
+    relay.expect_error("not captured");
+    relay.start_ready();
+    for number in 1..=TABLES {
+        let table = format!("o_{number}");
+        let write = |payload: usize| bed.run(&format!("{} DELETE FROM {table}", insert(&table, payload)));
+        bed.run(&format!("CREATE TABLE {table} {COLUMNS}"));
+        write(0);
+        let add = format!("ALTER PUBLICATION {publication} ADD TABLE {table}");
+        admin.batch_execute(&add).unwrap();
+        write(number);
+    }
+    assert_eq!(bed.values(TABLES), numbers(TABLES));
+    relay.wait_not_ready(&format!("the same holds for {} more tables", TABLES - 5));
 }
 
 #[test]

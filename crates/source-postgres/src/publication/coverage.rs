@@ -64,6 +64,14 @@ impl<'a> PublicationCoverage<'a> {
         config: &'a config::PostgresSourceConfig,
         selector: &'a ChangeSelector,
     ) -> Result<Self, PostgresError> {
+        // The entries come before the tables. Otherwise the entry of a table that is created in between would count as
+        // seen, and the next look would not notice that this table has joined late.
+        let publication = PublicationFacts::read(control, &config.publication).await?;
+        let rows = if selector.selects_any_table() {
+            PublicationCatalogRows::read(control, &config.publication).await?
+        } else {
+            None
+        };
         let catalog = MatchedRelations::read(control, selector).await?;
         let has_partitions = catalog.tables.iter().any(|table| table.partitioned);
         let is_outbox = |name: &RelationName| selector.table_role(&name.schema, &name.name) == Some(SelectedAs::Outbox);
@@ -81,12 +89,8 @@ impl<'a> PublicationCoverage<'a> {
             } else {
                 PublishedTables::new()
             },
-            publication: PublicationFacts::read(control, &config.publication).await?,
-            rows: if selector.selects_any_table() {
-                PublicationCatalogRows::read(control, &config.publication).await?
-            } else {
-                None
-            },
+            publication,
+            rows,
             updated_partition_keys: if has_partitions {
                 UpdatedPartitionKey::read_all(control).await?
             } else {
