@@ -1,11 +1,13 @@
 //! The traits through which a backfill reads the stored rows of a database.
 
+use std::sync::Arc;
+
 use async_trait::async_trait;
 use futures_util::future::BoxFuture;
 use jiff::Timestamp;
 use tailpost_config::SourceConfig;
 use tailpost_core::event::Change;
-use tailpost_core::position::RowIdentity;
+use tailpost_core::position::{ComparedOutboxes, RowIdentity};
 use tailpost_source::backfill_plan::BackfillPlan;
 use tailpost_source::ownership::waiting_rows::OutboxWithRows;
 use tailpost_source::{LogEnd, SourceError, TableError};
@@ -24,6 +26,16 @@ pub trait Rows: Send + Sync {
         plan: &'a BackfillPlan,
         start: &'b Backfill<'_>,
     ) -> BoxFuture<'b, Result<Box<dyn Snapshot + 'a>, SourceError>>;
+
+    /// Lets the outboxes' present rows count as read, where the comparison with the log knows no row yet. Only the SQL
+    /// databases have that comparison.
+    fn take_baselines<'a>(
+        &'a self,
+        _source: &'a SourceConfig,
+        _compared: &'a mut Arc<ComparedOutboxes>,
+    ) -> BoxFuture<'a, Result<(), SourceError>> {
+        Box::pin(async { Ok(()) })
+    }
 
     /// The facts about the refill of the present gap. Fails if no refill is possible.
     fn survey_gap<'a>(&'a self, past: PipelinePast<'a>) -> BoxFuture<'a, Result<RefillSurvey, SourceError>>;

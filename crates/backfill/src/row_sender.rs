@@ -11,7 +11,7 @@ use tailpost_core::position::{
     BackfillPosition, BackfilledRow, Checkpoint, EventPosition, History, Position, RowIdentity, RowsBeforeGap,
     TableCursor,
 };
-use tailpost_core::report::{Failure, RecoveryAction};
+use tailpost_core::report::{Failure, RecoveryAction, log_failure};
 use tailpost_source::backfill_plan::BackfillPlan;
 use tailpost_source::progress::preparation::note_work;
 use tailpost_source::replay::rows::RowReplay;
@@ -41,6 +41,15 @@ pub(crate) async fn send_remaining_rows(
         history,
         ..
     } = backfill;
+    if let Some(compared) = &mut history.compared
+        && let Err(error) = rows.take_baselines(&plan.source, compared).await
+    {
+        log_failure!(
+            warn,
+            error = error,
+            "cannot compare the outbox's rows with the log until the backfill has ended"
+        );
+    }
     // The log's position is saved before anything else, as at every first start.
     let mut start = Some(empty_batch(history.at(position_from_backfill(position))));
     // The stream's batches must wait meanwhile: they have the first rows that the backfill must leave out.

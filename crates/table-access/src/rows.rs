@@ -9,12 +9,14 @@ use tailpost_backfill::preflight::ExistingRowsCheck;
 use tailpost_backfill::refill::survey::{PipelinePast, RefillOutlook, RefillSurvey};
 use tailpost_backfill::{RowSampler, Rows, Snapshot};
 use tailpost_config::SourceConfig;
+use tailpost_core::position::ComparedOutboxes;
 use tailpost_source::SourceError;
 use tailpost_source::backfill_plan::BackfillPlan;
 use tailpost_source::ownership::waiting_rows::OutboxWithRows;
 
 use super::backfill::snapshot::SqlSnapshot;
 use super::backfill::{preflight, waiting_rows};
+use super::comparison::baseline::take_baselines;
 use super::sample::SqlRowSampler;
 use super::{SqlDatabase, refill};
 
@@ -31,6 +33,14 @@ impl Rows for SqlRows {
             let connection = self.0.connect_and_wait_for_locks().await?;
             Ok(Box::new(SqlSnapshot::take(connection, plan, start).await?) as _)
         })
+    }
+
+    fn take_baselines<'a>(
+        &'a self,
+        source: &'a SourceConfig,
+        compared: &'a mut Arc<ComparedOutboxes>,
+    ) -> BoxFuture<'a, Result<(), SourceError>> {
+        Box::pin(take_baselines(&*self.0, source.outbox_fields(), compared))
     }
 
     fn survey_gap<'a>(&'a self, past: PipelinePast<'a>) -> BoxFuture<'a, Result<RefillSurvey, SourceError>> {

@@ -3,9 +3,10 @@
 use super::{ALL, assert_completed, held};
 use crate::support::beds::kept_rows;
 use crate::support::server::OwnServer;
+use crate::support::target::Answer;
 use crate::support::{Bed, DEAD_LETTERS, DEADLINE, Db, eventually, ordinary_tables, over_each};
 
-over_each!(a_table_swap_during_a_backfill_loses_no_row: #[ignore] postgres, #[ignore] mysql, #[ignore] mariadb);
+over_each!(a_table_swap_during_a_backfill_loses_no_row: postgres, #[ignore] mysql, #[ignore] mariadb);
 fn a_table_swap_during_a_backfill_loses_no_row(db: Db) {
     let (bed, target, mut relay) = held(db, "");
     bed.app().run("INSERT INTO ghost SELECT * FROM events");
@@ -15,6 +16,22 @@ fn a_table_swap_during_a_backfill_loses_no_row(db: Db) {
     }
     bed.swap("events", "ghost");
     assert_completed(&target, &mut relay);
+    kept_rows::insert(&mut bed.app(), 30_000..30_001);
+    relay.wait_published(30_001);
+    relay.wait_ready();
+}
+
+#[test]
+fn a_row_that_the_log_lacks_during_a_backfill_is_noticed() {
+    let (bed, target, mut relay) = held(Db::Postgres, "");
+    relay.expect_error("the log lacks 1 row");
+    bed.run_outside_the_log(
+        "events",
+        "INSERT INTO events (id, aggregate_id, payload) VALUES ('late', 'k', '{}')",
+    );
+    target.behave(|_, _| Answer::Status(200));
+    target.let_go();
+    relay.wait_log("the log lacks 1 row");
 }
 
 #[test]

@@ -166,6 +166,13 @@ pub enum SkippedRows {
     AllButNew,
 }
 
+impl ComparedOutbox {
+    /// Whether the table's present rows may count as read: none is known yet, and nothing suggests that one is missed.
+    pub fn needs_baseline(&self) -> bool {
+        self.known.is_none() && self.evidence.is_none() && self.missed.is_none() && !self.awaits_first_event
+    }
+}
+
 impl ComparedOutboxes {
     pub fn has_evidence(&self) -> bool {
         self.tables.values().any(|table| table.evidence.is_some())

@@ -10,6 +10,7 @@
 //!
 //! A stream gives each batch to [`RowComparison::push`], and hands over those that [`RowComparison::pop`] returns.
 
+pub(crate) mod baseline;
 pub(crate) mod column;
 mod gap;
 mod held;

@@ -418,6 +418,7 @@ impl Outbox {
         if !std::mem::replace(&mut self.has_baseline, true) {
             (self.compared_at, self.settled_at) = (round.asked_at, round.asked_at);
             self.baseline = inherited.map(|top| value_of(&column, top));
+            self.facts.last_time = self.facts.last_time.max(found.last_time);
             return false;
         }
         // The counter has begun anew, and would hide its rows behind the known ones. The table alone cannot show that: its newest

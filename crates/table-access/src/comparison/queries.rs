@@ -95,6 +95,8 @@ pub(super) struct FoundRows {
     /// The table's highest value, if it was asked for; `None` for an empty table.
     pub(super) highest: Option<i64>,
     pub(super) knows_highest: bool,
+    /// The event's time in the row with the highest counter. Only the question for a baseline finds that out.
+    pub(super) last_time: Option<i64>,
     /// Whether the row of [`RowQuestion::newest_sent`] is gone. Only a question with evidence finds that out.
     pub(super) lacks_newest_sent: bool,
     /// The rows up to this point are copies from the former table.
@@ -118,7 +120,7 @@ pub(super) struct FoundKeys {
 }
 
 /// The pipeline's settings for its outboxes, and the rows that it has read.
-type Reader = (OutboxFields, ReadRows);
+pub(super) type Reader = (OutboxFields, ReadRows);
 
 /// Answers each question. The connection is closed between comparisons, so that it takes none of the server's slots.
 pub(super) async fn answer_questions(
@@ -152,7 +154,7 @@ pub(super) async fn answer_questions(
 }
 
 /// Keeps the connection only if it is known to be usable.
-async fn answer(
+pub(super) async fn answer(
     database: &dyn SqlDatabase,
     kept: &mut Option<TableConnection>,
     reader: &Reader,
@@ -355,6 +357,10 @@ async fn find_suspects(
         found.knows_highest = true;
     }
     let Some(mut known) = question.known else {
+        if let Some((time, highest)) = column.time.as_ref().zip(found.highest) {
+            let is_last = format!("{} = {}", comparable.quoted_column(), sql_literal(column, highest));
+            found.last_time = query_highest_value(connection, table, time, &is_last).await?;
+        }
         return Ok(Answer::Rows(found));
     };
     if let Some(sent) = question.newest_sent.filter(|_| question.has_evidence) {
