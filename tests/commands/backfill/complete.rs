@@ -6,6 +6,19 @@ use crate::support::server::OwnServer;
 use crate::support::target::Answer;
 use crate::support::{Bed, DEAD_LETTERS, DEADLINE, Db, eventually, ordinary_tables, over_each};
 
+#[test]
+fn a_table_swap_that_keeps_the_counter_during_a_backfill_loses_no_row() {
+    let (bed, target, mut relay) = held(Db::Postgres, "");
+    bed.app()
+        .run("INSERT INTO ghost SELECT * FROM events; ALTER SEQUENCE events_seq_seq OWNED BY ghost.seq");
+    bed.admin()
+        .run(&bed.fill("ALTER PUBLICATION <publication> ADD TABLE ghost"));
+    bed.swap("events", "ghost");
+    assert_completed(&target, &mut relay);
+    kept_rows::insert(&mut bed.app(), 30_000..30_001);
+    relay.wait_published(30_001);
+}
+
 over_each!(a_table_swap_during_a_backfill_loses_no_row: postgres, #[ignore] mysql, #[ignore] mariadb);
 fn a_table_swap_during_a_backfill_loses_no_row(db: Db) {
     let (bed, target, mut relay) = held(db, "");
@@ -16,7 +29,9 @@ fn a_table_swap_during_a_backfill_loses_no_row(db: Db) {
     }
     bed.swap("events", "ghost");
     assert_completed(&target, &mut relay);
-    kept_rows::insert(&mut bed.app(), 30_000..30_001);
+    // On PostgreSQL, the copy has lost its sequence with the former table.
+    bed.app()
+        .run("INSERT INTO events (seq, id, aggregate_id, payload) VALUES (30001, 'next', 'k', '{}')");
     relay.wait_published(30_001);
     relay.wait_ready();
 }

@@ -16,6 +16,7 @@ use tokio::time::{sleep, timeout};
 
 use super::column::{ComparableTable, last_point_of, parse_value, point_of, sql_literal, value_of};
 use super::known_rows::{KnownRows, Point};
+use super::verdict::TableAge;
 use crate::refill::rows::written_since_sql;
 use crate::{QueryRow, SqlDatabase, TableConnection, TableDescription, join_with_and};
 
@@ -36,7 +37,7 @@ pub(super) enum Question {
     Listing,
     Rows(RowQuestion),
     /// Asks for the keys of the rows that were written since this transaction id, or else of all rows.
-    Keys(Arc<TableDescription>, Option<u64>),
+    Keys(Arc<TableDescription>, Option<u64>, TableAge),
     /// Asks PostgreSQL how many rows were deleted from the table with this OID.
     Deletes(u32),
 }
@@ -175,7 +176,7 @@ pub(super) async fn answer(
             Ok(Answer::Listing(describe_listing(tables, &outside, &reader.0)))
         }
         Question::Rows(question) => find_suspects(&mut connection, reader, question).await,
-        Question::Keys(table, xid) => find_keys(&mut connection, &reader.0, &table, xid)
+        Question::Keys(table, xid, age) => find_keys(&mut connection, reader, &table, xid, age)
             .await
             .map(Answer::Keys),
         Question::Deletes(id) => count_deletes(&mut connection, id).await.map(Answer::Deletes),
@@ -258,24 +259,32 @@ async fn for_each_recent_row(
     Ok(filled?)
 }
 
+/// Leaves out the rows of a rebuilt table whose key and time are both older than the remembered rows. They are copies.
 async fn find_keys(
     connection: &mut TableConnection,
-    fields: &OutboxFields,
+    (fields, read_rows): &Reader,
     table: &TableDescription,
     xid: Option<u64>,
+    age: TableAge,
 ) -> Result<FoundKeys, SourceError> {
     let (columns, mut keys) = (RowColumns::new(&table.table, fields), Vec::new());
     let is_table_empty = connection.count_rows_up_to(table, "TRUE", 1).await? == 0;
+    let (name, is_rebuilt, mut count) = (name_in_log(&table.table), age == TableAge::Rebuilt, 0);
+    let limit = if is_rebuilt { MAX_READ_ROWS } else { MAX_SUSPECTS };
     if !columns.key.is_empty() {
         let recent = join_with_and([xid.map(written_since_sql), table.published.clone()]);
-        let clauses = format!("WHERE {recent} LIMIT {MAX_SUSPECTS}");
-        for_each_recent_row(connection, table, (&columns, &columns.key), &clauses, |row, _| {
-            keys.push(row.key)
-        })
-        .await?;
+        let clauses = format!("WHERE {recent} LIMIT {limit}");
+        let read = Vec::from_iter(columns.key.iter().copied().chain(columns.time.filter(|_| is_rebuilt)));
+        let take = |row: RecentRow, _: &_| {
+            count += 1;
+            if !is_rebuilt || read_rows.age_of_row(&name, row) != RowAge::LowerKeyAndTime {
+                keys.push(row.key);
+            }
+        };
+        for_each_recent_row(connection, table, (&columns, &read), &clauses, take).await?;
     }
     Ok(FoundKeys {
-        is_truncated: columns.key.is_empty() || keys.len() >= MAX_SUSPECTS,
+        is_truncated: columns.key.is_empty() || count >= limit,
         keys,
         is_table_empty,
         log_end: connection.query_log_end().await?,

@@ -474,7 +474,8 @@ impl Comparison {
         let readable = readable.filter(|_| can_ask && !is_outside_log);
         let is_readable = readable.is_some();
         if let Some(table) = readable.filter(|_| outbox.needs_keys && evidence.is_some()) {
-            self.send_question(Asked::Rows(name), Question::Keys(table, self.horizon_xid));
+            let question = Question::Keys(table, self.horizon_xid, outbox.age());
+            self.send_question(Asked::Rows(name), question);
             return false;
         }
         let can_compare = can_ask
