@@ -7,6 +7,7 @@ use clap::Args;
 use tailpost_config::Pipeline;
 use tailpost_core::position::Checkpoint;
 use tailpost_core::report::{Diagnosis, Failure, diagnosis};
+use tailpost_factories::checkpoint_choice::find_checkpoint_store;
 use tailpost_observe::logs::LogFormat;
 use tailpost_readers::tail;
 use tailpost_stores::checkpoints::read_saved_position;
@@ -31,7 +32,7 @@ pub(super) struct TailArguments {
 
 pub(super) fn run(arguments: &TailArguments) -> ExitCode {
     output::start_log(LogFormat::Text);
-    let whole = match arguments.pipeline.load() {
+    let mut whole = match arguments.pipeline.load() {
         Ok(file) => file.pipeline,
         Err(code) => return code,
     };
@@ -49,7 +50,10 @@ pub(super) fn run(arguments: &TailArguments) -> ExitCode {
     let closed = CancellationToken::new();
     let ended = runtime.block_on(async {
         let checkpoint = if arguments.pending {
-            arguments.pipeline.report_missing_state_folder();
+            find_checkpoint_store(&mut whole, arguments.pipeline.state_dir()).await?;
+            if !whole.uses_default_checkpoint_topic() {
+                arguments.pipeline.report_missing_state_folder();
+            }
             Some(read_log_checkpoint(&whole, arguments.pipeline.state_dir()).await?)
         } else {
             None

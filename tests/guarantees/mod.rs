@@ -15,6 +15,7 @@ mod group_files;
 mod locks;
 mod lost_answer;
 mod memory;
+mod no_disk;
 mod no_progress;
 mod no_silent_gap;
 mod ordering;

@@ -52,7 +52,7 @@ impl CursorSecrecy {
 
 impl CursorCipher {
     /// `None` if no mask has a key.
-    fn new(processors: &[ProcessorConfig]) -> Option<Self> {
+    pub fn new(processors: &[ProcessorConfig]) -> Option<Self> {
         let mut rules = processors
             .iter()
             .filter_map(ProcessorConfig::as_mask)

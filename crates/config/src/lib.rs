@@ -276,7 +276,16 @@ fn find_server_id_conflicts(loaded: &[LoadedPipeline]) -> Vec<ConfigError> {
 fn find_transactional_id_conflicts(loaded: &[LoadedPipeline]) -> Vec<ConfigError> {
     let mut first: HashMap<_, &Path> = HashMap::new();
     let mut errors = Vec::new();
-    for file in loaded {
+    // The default id of a default checkpoint is as unique as the pipeline's name.
+    let may_clash = |file: &&LoadedPipeline| {
+        let Pipeline {
+            name,
+            is_checkpoint_default,
+            ..
+        } = &file.pipeline;
+        !is_checkpoint_default || file.pipeline.transactional_id() != Some(&format!("tailpost-{name}"))
+    };
+    for file in loaded.iter().filter(may_clash) {
         let (Some(id), Some(KafkaConfig { brokers, .. })) =
             (file.pipeline.transactional_id(), file.pipeline.sink.as_kafka())
         else {

@@ -48,6 +48,12 @@ impl Scope {
         }
     }
 
+    /// Whether both scopes can select tables of the same schema.
+    pub(crate) fn shares_schema(&self, other: &Self) -> bool {
+        let is_shared = |(own, _)| other.table_patterns().any(|(schema, _)| patterns_overlap(own, schema));
+        self.table_patterns().any(is_shared)
+    }
+
     /// Whether both scopes can select the same message or table. Case is ignored, because some servers ignore it.
     pub fn overlaps(&self, other: &Self) -> bool {
         let shares_prefix = |own: &String| other.prefixes.iter().any(|prefix| patterns_overlap(own, prefix));

@@ -60,7 +60,7 @@ impl PassingAnswers {
     }
 
     /// Like [`Self::has_lasted`], for a refused login.
-    pub(crate) fn has_refused_login_lasted(&self) -> bool {
+    pub fn has_refused_login_lasted(&self) -> bool {
         let mut clocks = lock(&self.0);
         let limit = if clocks.has_run_before {
             TIME_TO_LAST

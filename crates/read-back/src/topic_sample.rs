@@ -32,10 +32,14 @@ impl TopicSampler {
         block_in_place(|| KafkaReader::connect(kafka, pipeline, ReadPurpose::Following)).map(Self)
     }
 
-    /// The topics in which a key has a choice of partitions, sorted by name.
-    pub fn list_partitioned_topics(&self) -> Vec<Arc<str>> {
+    /// The topics with at least this many partitions, sorted by name.
+    pub fn list_topics(&self, min_partitions: usize) -> Vec<Arc<str>> {
         let mut topics = self.0.topics();
-        topics.retain(|topic| self.0.partition_count(topic).is_some_and(|count| count > 1));
+        topics.retain(|topic| {
+            self.0
+                .partition_count(topic)
+                .is_some_and(|count| count >= min_partitions)
+        });
         topics.sort();
         topics
     }

@@ -120,6 +120,9 @@ async fn find_real_pipeline(real: &Pipeline, state_dir: &Path) -> Result<Option<
         Some(format!("its checkpoint `{}` exists", file.display()))
     } else if PipelinePresence::is_registered_as_running(state_dir, &real.name) {
         Some("a process holds its lock in the state directory".to_owned())
+    } else if real.is_checkpoint_default {
+        // The topic can have the checkpoint of a database that is gone, and its user may lack the ACLs to read it.
+        None
     } else {
         let saved = peek_checkpoint(real, state_dir).await?;
         saved.map(|_| "its checkpoint exists in the file's store".to_owned())

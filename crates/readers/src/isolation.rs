@@ -47,9 +47,12 @@ pub(crate) fn pipeline_without_side_effects(
         further_sinks: Vec::new(),
         // A quorum needs the other sinks.
         commit_policy: CommitPolicy::Required,
-        refill: false,
+        refill: Some(false),
         audit: None,
         dispatches: None,
         checkpoint: CheckpointConfig::File,
+        is_checkpoint_default: false,
+        checkpoint_suffix: String::new(),
+        is_start_stated: pipeline.is_start_stated,
     }
 }

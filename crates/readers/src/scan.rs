@@ -81,14 +81,16 @@ pub struct EventScan {
     pub fraction: Option<f64>,
 }
 
-/// Reads the binlog or oplog from its beginning, up to the first selected event.
-pub fn has_log_any_event(pipeline: &Pipeline) -> BoxFuture<'static, Result<bool, SourceError>> {
+/// Reads the binlog or oplog from its beginning, until it has had more selected events than `count`.
+pub fn has_log_more_events(pipeline: &Pipeline, count: u64) -> BoxFuture<'static, Result<bool, SourceError>> {
     let mut reader = pipeline_without_side_effects(pipeline.clone(), COMMAND, &TemporaryReaderStart::GivenStart);
     reader.source.set_start_to_earliest();
     let mut source = DirectSource::start(&reader, COMMAND, SourcePlan::whole_log_from(None), ReadUntil::LogEnd);
     Box::pin(async move {
+        let mut found = 0;
         while let Some(batch) = source.next_batch().await? {
-            if !batch.events.is_empty() {
+            found += batch.events.len() as u64;
+            if found > count {
                 return Ok(true);
             }
         }

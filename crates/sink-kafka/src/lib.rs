@@ -35,6 +35,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use client::wanted_batch_size;
+pub use diagnosis::cluster_state::{ClusterState, look_at_cluster};
+pub use direct::make_checkpoint_writer;
 pub(crate) use exactly_once::committing::CheckpointDestination;
 use exactly_once::committing::KafkaTransactionState;
 pub use preflight::check_kafka_sink;

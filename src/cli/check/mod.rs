@@ -20,6 +20,7 @@ use tailpost_core::event::UnreadableReason;
 use tailpost_core::position::Checkpoint;
 use tailpost_core::report::finding::{Finding, FindingLevel};
 use tailpost_core::report::{Failure, diagnosis};
+use tailpost_factories::checkpoint_choice::{StoreChoice, find_checkpoint_store};
 use tailpost_factories::sources::{self, ServerCapacity};
 use tailpost_observe::logs::LogFormat;
 use tailpost_processors::ProcessorChain;
@@ -36,6 +37,7 @@ use self::shared_ids::{CountedOutbox, find_shared_ids};
 use self::together::{DatabaseTurns, check_together, query_capacities};
 use super::shared::first_start::judge_first_start;
 use super::shared::group_options::{self, GroupArguments};
+use super::shared::local_state::describe_need_for_disk;
 use super::shared::new_file::DRAFT_LINE;
 use super::shared::pipeline_choice::PipelineListArguments;
 use crate::cli::shared::output;
@@ -93,11 +95,16 @@ pub(super) fn run(arguments: &CheckArguments) -> ExitCode {
     let capacities = runtime.block_on(query_capacities(&loaded));
     let turns = DatabaseTurns::new(&capacities);
     let check_file = |file: &config::LoadedPipeline| {
+        let mut file = file.clone();
+        // The machines of a group need a store that they share, so they never fall back to a file.
+        file.pipeline.is_checkpoint_default &= place.is_none();
+        let of_store = (!arguments.source_only)
+            .then(|| runtime.block_on(check_store_choice(&mut file.pipeline, arguments.pipelines.state_dir())));
         let traces = EarlierRunSearch {
             pipeline: file.pipeline.clone(),
             state_dir: arguments.pipelines.state_dir().to_owned(),
             neighbours: Arc::clone(&neighbours),
-            reader: &StoredTraces,
+            reader: &StoredTraces::Everywhere,
         };
         let identity = PipelineIdentity::for_check(traces, file.path.clone()).with_first_start_judge(judge_first_start);
         let mut checked = runtime.block_on(async {
@@ -121,6 +128,7 @@ pub(super) fn run(arguments: &CheckArguments) -> ExitCode {
             }
         });
         let findings = &mut checked.findings;
+        findings.extend(of_store.into_iter().flatten());
         findings.extend(group_options::warnings_about_local_state(&file.pipeline).filter(|_| place.is_some()));
         let lints = file.notes.iter().filter(|note| note.is_lint);
         findings.extend(lints.map(|lint| Finding::warning("file", diagnosis!("{}: {}", lint.path, lint.message))));
@@ -166,10 +174,25 @@ fn load_files(arguments: &CheckArguments) -> Result<Vec<config::LoadedPipeline>,
     let paths = arguments.pipelines.find_paths()?;
     let mut loaded =
         super::print_load_warnings_or_errors(config::load_all(&paths, &OnlySourceSecrets(ProcessEnvironment)))?;
-    loaded
-        .iter_mut()
-        .for_each(|file| file.pipeline.remove_schema_registries());
+    for file in &mut loaded {
+        file.pipeline.remove_schema_registries();
+        // A mask that forbids the default topic gets the pipeline a file.
+        if std::mem::take(&mut file.pipeline.is_checkpoint_default) {
+            file.pipeline.checkpoint = config::CheckpointConfig::File;
+        }
+    }
     Ok(loaded)
+}
+
+/// Finds the store of a default checkpoint, and says what needs a lasting disk.
+async fn check_store_choice(pipeline: &mut config::Pipeline, state_dir: &Path) -> Vec<Finding> {
+    let of_choice = match find_checkpoint_store(pipeline, state_dir).await {
+        Ok(Some(choice @ StoreChoice::NewFile(_))) => Some(Finding::warning("checkpoint", choice.describe(pipeline))),
+        Ok(choice) => choice.map(|choice| Finding::good("checkpoint", choice.describe(pipeline))),
+        // The server's own finding says whether that is a failure.
+        Err(reason) => return vec![Finding::warning("checkpoint", reason)],
+    };
+    Vec::from_iter(of_choice.into_iter().chain([describe_need_for_disk(pipeline)]))
 }
 
 /// Reads the checkpoint, or else the marks of earlier runs. Returns no beginning if the checkpoint cannot be read.

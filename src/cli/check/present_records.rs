@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use tailpost_config::pipeline::KeyHash;
-use tailpost_config::{Pipeline, PrefixPattern, SinkConfig, Template};
+use tailpost_config::{Pipeline, SinkConfig};
 use tailpost_core::position::Checkpoint;
 use tailpost_core::record::Record;
 use tailpost_core::report::diagnosis;
@@ -16,6 +16,8 @@ use tailpost_readers::scan::{EventScan, ScanOutcome};
 use tailpost_verify::sent_records::{
     BuiltRow, KeyPlacement, build_records, has_own_id_header, list_topics, pair_rows_with_records, read_newest_rows,
 };
+
+use crate::cli::shared::foreign_records::{list_matching_topics, list_topic_patterns};
 
 const PARTITIONS: &str = "partitions";
 const REPEATS: &str = "duplicates";
@@ -54,13 +56,8 @@ pub(super) async fn compare_with_topics(
             continue;
         };
         if is_placed_by_key && (built.is_empty() || KeyPlacement::of(&topics, []).keys == 0) {
-            let mut matching = sampler.list_partitioned_topics();
-            // Kafka and its tools begin the names of their own topics with an underscore.
-            matching.retain(|topic| {
-                !topic.starts_with('_')
-                    && !names.contains(topic)
-                    && patterns.iter().any(|pattern| pattern.matches(topic))
-            });
+            let mut matching = list_matching_topics(&sampler, &patterns, 2);
+            matching.retain(|topic| !names.contains(topic));
             findings.extend(check_matching_topics(
                 kafka.key_hash(),
                 &sampler,
@@ -82,21 +79,6 @@ pub(super) async fn compare_with_topics(
         }
     }
     findings
-}
-
-/// The file's topic templates and routes as patterns. A pattern without a word, such as `*.*`, also matches the topics
-/// of other applications, so it counts only if neither a row nor an earlier run gives evidence.
-fn list_topic_patterns(pipeline: &Pipeline, lacks_evidence: bool) -> Vec<PrefixPattern> {
-    let destinations = pipeline.describe_destinations(&pipeline.sink);
-    // Each processor without a rule would read a field `topic`, but most outboxes have none.
-    let texts = destinations
-        .iter()
-        .filter(|text| destinations.len() == 1 || *text != "${topic}");
-    texts
-        .filter_map(|text| Some(Template::parse(text).ok()?.render_with_all_fields_as("*")))
-        .filter(|text| text.contains('*') && (lacks_evidence || text.contains(char::is_alphanumeric)))
-        .filter_map(|text| PrefixPattern::parse(&text).ok())
-        .collect()
 }
 
 /// Judges each topic alone, because only its name connects it with the pipeline.

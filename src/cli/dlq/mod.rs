@@ -28,6 +28,7 @@ use purge::PurgeArguments;
 use replay::DlqReplayArguments;
 use tailpost_config::Pipeline;
 use tailpost_core::report::Failure;
+use tailpost_factories::checkpoint_choice::find_checkpoint_store;
 use tailpost_observe::logs::LogFormat;
 use tailpost_state::StateFileKind;
 use tailpost_stores::dead_letters::{DeadLetterId, given_up};
@@ -153,7 +154,14 @@ impl DlqCommand {
 pub(super) fn run(arguments: DlqArguments) -> ExitCode {
     output::start_log(LogFormat::Text);
     let target = arguments.command.store_arguments();
-    target.chosen.load_directory_and_run_command(async |files| {
+    target.chosen.load_directory_and_run_command(async |mut files| {
+        // Only a replay depends on the checkpoint's store, and it reports a Kafka that is away itself.
+        for file in files
+            .iter_mut()
+            .filter(|_| matches!(arguments.command, DlqCommand::Replay(_)))
+        {
+            let _ = find_checkpoint_store(&mut file.pipeline, target.chosen.state_dir()).await;
+        }
         let pipelines = Vec::from_iter(
             files
                 .into_iter()

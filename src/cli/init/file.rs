@@ -111,13 +111,17 @@ impl PipelineFileDraft {
         let mut text = self.to_yaml_mapping().to_text();
         if !self.processor.can_schedule {
             text += "  # An event that cannot be sent halts the pipeline. This stores it instead, but later events overtake it:\n";
+            let (kind, setting) = self.dead_letter_store();
+            let config = setting.map(|(key, value)| format!(", config: {{{key}: {value}}}"));
+            let hint = if kind == "kafka" {
+                "  # create the topic first"
+            } else {
+                ""
+            };
             text += &format!(
-                "  # dead_letter: {{type: sqlite, config: {{path: {}}}}}\n",
-                self.dead_letter_path()
+                "  # dead_letter: {{type: {kind}{}}}{hint}\n",
+                config.unwrap_or_default()
             );
-        }
-        if self.source.outbox_key == "tables" {
-            text += "  # refill: true  # if the outbox keeps its rows: they replace lost log, instead of a halt\n";
         }
         let inherited =
             std::env::vars_os().filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()));
@@ -144,8 +148,19 @@ impl PipelineFileDraft {
         }
     }
 
-    fn dead_letter_path(&self) -> String {
-        format!("{}.dead.sqlite", self.name)
+    /// The type of the store beside the checkpoint, and the one setting that it needs.
+    fn dead_letter_store(&self) -> (String, Option<(&'static str, String)>) {
+        match self.target.kind {
+            SinkType::Kafka => (
+                "kafka".to_owned(),
+                Some(("topic", format!("tailpost-dead-letters.{}", self.name))),
+            ),
+            kind @ (SinkType::Nats | SinkType::Redis) => (kind.name(), None),
+            _ => (
+                "sqlite".to_owned(),
+                Some(("path", format!("{}.dead.sqlite", self.name))),
+            ),
+        }
     }
 
     fn to_yaml_mapping(&self) -> YamlMapping {
@@ -180,11 +195,19 @@ impl PipelineFileDraft {
             YamlNode::List(vec![type_and_config_mapping(&self.target.kind.name(), sink)]),
             "",
         );
+        if matches!(self.target.kind, SinkType::Nats | SinkType::Redis) {
+            spec.set(
+                "checkpoint",
+                YamlNode::Mapping(single_key_mapping("type", YamlNode::text(self.target.kind.name()))),
+                "the position is kept in the target, so tailpost needs no disk",
+            );
+        }
         if self.processor.can_schedule {
-            let store = single_key_mapping("path", text_node_with_dollars_escaped(&self.dead_letter_path()));
+            let (kind, setting) = self.dead_letter_store();
+            let store = setting.map(|(key, value)| single_key_mapping(key, text_node_with_dollars_escaped(&value)));
             spec.set(
                 "dead_letter",
-                YamlNode::Mapping(type_and_config_mapping("sqlite", store)),
+                YamlNode::Mapping(type_and_config_mapping(&kind, store.unwrap_or_default())),
                 "keeps invalid and scheduled events, which later events overtake; see `tailpost dlq`",
             );
             let mut errors = single_key_mapping("unroutable", YamlNode::text("halt"));

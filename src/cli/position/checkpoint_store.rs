@@ -85,7 +85,7 @@ impl<'p> PipelineCheckpoint<'p> {
     }
 
     fn checkpoint_owner(&self) -> CheckpointOwner {
-        CheckpointOwner::new(&self.pipeline.name, self.pipeline.source.id())
+        CheckpointOwner::from_pipeline(self.pipeline)
     }
 
     /// Reads the last saved position without shutting out a running instance.

@@ -38,6 +38,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::RemoveArguments;
 use super::obstacle::RemovalObstacle;
+use crate::cli::shared::local_state::list_local_state;
 use crate::cli::shared::pipeline_choice::pipeline_file_of_last_run;
 
 /// The search for waiting events ends at this number.
@@ -184,7 +185,9 @@ impl<'a> RemovalPlan<'a> {
             return Some(RemovalObstacle::OtherFile(last.display().to_string()));
         }
         if has_position {
-            return (!leftovers::has_pipeline_used_state_folder(name, state_dir))
+            let pipeline = &self.file.pipeline;
+            let needs_no_disk = pipeline.uses_default_checkpoint_topic() && list_local_state(pipeline).is_empty();
+            return (!needs_no_disk && !leftovers::has_pipeline_used_state_folder(name, state_dir))
                 .then_some(RemovalObstacle::OtherStateFolder);
         }
         let is_at_stake = |found: &Leftover<RemovalStep>| {
@@ -205,7 +208,7 @@ impl<'a> RemovalPlan<'a> {
             pipeline: pipeline.clone(),
             state_dir: state_dir.to_owned(),
             neighbours: [].into(),
-            reader: &StoredTraces,
+            reader: &StoredTraces::Everywhere,
         };
         let traces = Box::pin(search.find_earlier_runs()).await;
         let identity = PipelineIdentity::for_check(search, self.file.path.clone());

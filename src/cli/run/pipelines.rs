@@ -243,7 +243,9 @@ impl RunningPipelines {
                 sink.access.await_anyway(RequiredAccess::SinkWrite);
             }
         }
-        let (settings, file) = (pipeline.file.pipeline.clone(), pipeline.file.path.clone());
+        let (mut settings, file) = (pipeline.file.pipeline.clone(), pipeline.file.path.clone());
+        // The machines of a group need a store that they share, so they never fall back to a file.
+        settings.is_checkpoint_default &= self.group.is_none();
         let options = RunOptions {
             recovery: pipeline.recovery,
             ..self.options.clone()

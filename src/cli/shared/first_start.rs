@@ -5,19 +5,23 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use jiff::{SignedDuration, Timestamp};
 use tailpost_config::column_names::may_be_sent_mark;
-use tailpost_config::{BackfillConfig, Pipeline, SourceConfig};
+use tailpost_config::{BackfillConfig, ExistingRows, Pipeline, SourceConfig};
 use tailpost_core::report::{Failure, RecoveryAction, diagnosis};
 use tailpost_core::row::Table;
 use tailpost_factories::sources;
 use tailpost_learn::remarks::quoted_list;
 use tailpost_learn::waiting::{ConditionSyntax, SentMarks};
 use tailpost_read_back::are_targets_empty;
-use tailpost_readers::scan::has_log_any_event;
+use tailpost_readers::scan::has_log_more_events;
 use tailpost_source::contract::DatabaseDiscovery;
 use tailpost_source::discovery::{FoundTable, RowGroup};
-use tailpost_source::ownership::waiting_rows::{FirstStartFacts, RowAge, RowsToSend, SentRows, StartPoint};
+use tailpost_source::ownership::waiting_rows::{
+    FirstStartFacts, RowAge, RowsToSend, SentRows, StartPoint, leaves_rows_undecided,
+};
 use tailpost_source::{SourceError, SqlDialect};
 use tokio::time::timeout;
+
+use super::foreign_records;
 
 /// An outbox whose rows are all this young is new, so its rows are sent even if the topics have other records.
 const MAX_AGE_OF_NEW_OUTBOX: SignedDuration = SignedDuration::from_hours(1);
@@ -29,10 +33,18 @@ pub(in crate::cli) fn judge_first_start<'a>(
     point: &'a StartPoint,
 ) -> BoxFuture<'a, Result<RowsToSend, SourceError>> {
     Box::pin(async move {
+        if let StartPoint::Anywhere = point {
+            let moved_keys = foreign_records::describe_moved_keys(pipeline).await;
+            return FirstStartFacts {
+                moved_keys,
+                ..FirstStartFacts::default()
+            }
+            .decide(point);
+        }
         let only_lost_rows = point.only_asks_for_lost_rows(pipeline.is_deltaforge_file);
         let log_begins = match point {
             StartPoint::OldestLog { begins, .. } => *begins,
-            StartPoint::NewSlot { .. } | StartPoint::LogEnd(_) => None,
+            StartPoint::NewSlot { .. } | StartPoint::LogEnd(_) | StartPoint::Anywhere => None,
         };
         let since = log_begins
             .filter(|_| only_lost_rows)
@@ -42,11 +54,13 @@ pub(in crate::cli) fn judge_first_start<'a>(
         let awaits_prepared = is_at_end || log_begins.is_some();
         let mut facts = FirstStartFacts {
             is_deltaforge_file: pipeline.is_deltaforge_file,
-            outboxes: sources::survey_outboxes(&pipeline.source, since, awaits_prepared).await?,
             ..FirstStartFacts::default()
         };
+        if is_at_end || leaves_rows_undecided(pipeline) {
+            facts.outboxes = sources::survey_outboxes(&pipeline.source, since, awaits_prepared).await?;
+        }
         if is_at_end {
-            facts.may_log_have_events = !facts.outboxes.is_empty() || may_log_have_events(pipeline).await?;
+            facts.may_log_have_events = !facts.outboxes.is_empty() || may_log_have_more_events(pipeline, 0).await?;
         } else if !only_lost_rows {
             add_signs_of_other_relay(pipeline, &mut facts).await?;
             if let Some(begins) = log_begins.filter(|_| facts.outboxes.iter().any(|outbox| outbox.obstacle.is_some())) {
@@ -57,6 +71,12 @@ pub(in crate::cli) fn judge_first_start<'a>(
                     .iter()
                     .all(|outbox| outbox.obstacle.is_none() || outbox.age == RowAge::AllNewer);
             }
+        }
+        if matches!(point, StartPoint::OldestLog { .. })
+            && !(pipeline.is_start_stated || pipeline.is_deltaforge_file)
+            && facts.decide(point).is_ok()
+        {
+            facts.topic_with_old_events = Box::pin(find_topic_with_old_events(pipeline)).await?;
         }
         facts.decide(point)
     })
@@ -82,8 +102,23 @@ async fn add_signs_of_other_relay(pipeline: &Pipeline, facts: &mut FirstStartFac
     Ok(())
 }
 
-async fn may_log_have_events(pipeline: &Pipeline) -> Result<bool, SourceError> {
-    match timeout(LOG_SEARCH_TIMEOUT, has_log_any_event(pipeline)).await {
+/// Events whose rows are gone show that another relay has been at work, unless the file skips all rows anyway.
+async fn find_topic_with_old_events(pipeline: &Pipeline) -> Result<Option<String>, SourceError> {
+    let Some(topic) = foreign_records::find_topic_of_other_producer(pipeline).await else {
+        return Ok(None);
+    };
+    let mut rows = 0;
+    if pipeline.existing_rows != Some(ExistingRows::Skip) {
+        let outboxes = sources::survey_outboxes(&pipeline.source, Timestamp::now(), false).await?;
+        rows = outboxes
+            .iter()
+            .fold(0, |rows, outbox| outbox.number.saturating_add(rows));
+    }
+    Ok((rows < u64::MAX && may_log_have_more_events(pipeline, rows).await?).then_some(topic))
+}
+
+async fn may_log_have_more_events(pipeline: &Pipeline, count: u64) -> Result<bool, SourceError> {
+    match timeout(LOG_SEARCH_TIMEOUT, has_log_more_events(pipeline, count)).await {
         Ok(Ok(has_events)) => Ok(has_events),
         Ok(Err(error)) if error.recovery_action() != RecoveryAction::Halt => Err(error),
         Ok(Err(_)) | Err(_) => Ok(true),

@@ -5,13 +5,13 @@ use std::process::ExitCode;
 use std::sync::Arc;
 
 use clap::Args;
-use tailpost_config::{
-    CheckpointConfig, DeadLetterStorage, DispatchOutputConfig, KafkaConfig, LoadedPipeline, Pipeline, SinkConfig,
-};
+use tailpost_config::{CheckpointConfig, KafkaConfig, LoadedPipeline, Pipeline, SinkConfig};
 use tailpost_core::report::finding::Finding;
 use tailpost_core::report::{Diagnosis, diagnosis};
 use tailpost_facts::group_view::{FileSummaries, FileSummary};
 use tailpost_group::{GroupCluster, GroupName};
+
+use super::local_state::list_local_state;
 
 #[derive(Debug, Args)]
 pub(in crate::cli) struct GroupArguments {
@@ -106,39 +106,10 @@ pub(in crate::cli) fn reason_pipeline_cannot_run_in_group(pipeline: &Pipeline) -
 
 /// The findings of `check` for the state that this pipeline keeps on a machine's own disk.
 pub(in crate::cli) fn warnings_about_local_state(pipeline: &Pipeline) -> impl Iterator<Item = Finding> {
-    let dead_letters = pipeline.dead_letter.as_ref().map(|config| &config.place);
-    let left_behind = [
-        (
-            matches!(dead_letters, Some(DeadLetterStorage::File(_))),
-            diagnosis!("dead letters in SQLite stay on the machine that stored them")
-                .with_remedy("set spec.dead_letter to Kafka or to a shared store"),
-        ),
-        (
-            pipeline.has_stateful_validation_rules(),
-            "sequence numbers and idempotency keys stay on the machine: the next machine learns them again, and \
-             misses a gap or a duplicate that spans the move"
-                .into(),
-        ),
-        (
-            pipeline.audit.is_some(),
-            "the audit log stays on the machine: each machine has the lines of its own times, so collect the \
-             files of all machines"
-                .into(),
-        ),
-        (
-            matches!(pipeline.dispatches, Some(DispatchOutputConfig::File(_))),
-            diagnosis!("dispatch records in a file stay on the machine")
-                .with_remedy("collect the files of all machines"),
-        ),
-        (
-            pipeline.sinks().any(|sink| matches!(sink, SinkConfig::File(_))),
-            diagnosis!("a sink of type `file` writes on the machine that has the pipeline")
-                .with_remedy("collect the files of all machines"),
-        ),
-    ];
-    let warnings = left_behind.into_iter().filter(|(applies, _)| *applies);
     let fault = reason_pipeline_cannot_run_in_group(pipeline).map(|text| Finding::bad("group", text));
-    fault
-        .into_iter()
-        .chain(warnings.map(|(_, text)| Finding::warning("group", text)))
+    fault.into_iter().chain(
+        list_local_state(pipeline)
+            .into_iter()
+            .map(|state| Finding::warning("group", state.in_group)),
+    )
 }

@@ -10,9 +10,11 @@ use tailpost_config::pipeline_names::{NamedPipelineFile, list_files_with_pipelin
 use tailpost_config::{LoadedPipeline, Pipeline, ProcessEnvironment};
 use tailpost_core::report::Failure;
 use tailpost_core::report::shell::pipeline_arguments;
+use tailpost_factories::checkpoint_choice::{StoreChoice, find_checkpoint_store};
 use tailpost_state::{OneLineStateFile, StateFileKind};
 
 use super::image_folders::{PIPELINES_FOLDER, with_mounted_file};
+use super::local_state::list_local_state;
 
 const SEARCH_VARIABLE: &str = "TAILPOST_PIPELINES";
 const DEFAULT_FOLDERS: [&str; 3] = [".", "pipelines", PIPELINES_FOLDER];
@@ -73,12 +75,24 @@ impl OnePipelineArguments {
         self.load_file_and_run_command(async |file| command(file.pipeline).await)
     }
 
+    /// Also finds the store of the pipeline's checkpoint.
     pub(in crate::cli) fn load_file_and_run_command(
         &self,
         command: impl AsyncFnOnce(LoadedPipeline) -> ExitCode,
     ) -> ExitCode {
         self.load_directory_and_run_command(async |files| match require_single_pipeline(files, &self.file_or_name) {
-            Ok(file) => command(file).await,
+            Ok(mut file) => match find_checkpoint_store(&mut file.pipeline, self.state_dir()).await {
+                Ok(choice) => {
+                    if let Some(choice @ StoreChoice::NewFile(_)) = choice {
+                        complain!("note: {}", choice.describe(&file.pipeline).line());
+                    }
+                    command(file).await
+                }
+                Err(reason) => {
+                    complain!("error: {}", reason.line());
+                    ExitCode::from(crate::cli::FAILURE)
+                }
+            },
             Err(code) => code,
         })
     }
@@ -95,9 +109,14 @@ impl OnePipelineArguments {
             Ok(loaded) => loaded,
             Err(code) => return code,
         };
+        let may_lack_disk = files
+            .iter()
+            .all(|file| file.pipeline.is_checkpoint_default && list_local_state(&file.pipeline).is_empty());
         let code = runtime.block_on(Box::pin(command(files)));
         crate::cli::end_runtime(runtime);
-        self.report_missing_state_folder();
+        if !may_lack_disk || code != crate::cli::SUCCESS {
+            self.report_missing_state_folder();
+        }
         code
     }
 

@@ -15,6 +15,7 @@ use rehearsal::RehearsalArguments;
 use tailpost_config::{LoadedPipeline, Pipeline};
 use tailpost_core::delivery::DeliveryError;
 use tailpost_core::report::Failure;
+use tailpost_factories::checkpoint_choice::find_checkpoint_store;
 use tailpost_observe::logs::LogFormat;
 use tailpost_readers::scan::ScanError;
 use tailpost_source::SourceError;
@@ -109,9 +110,14 @@ enum VerifyError {
 
 pub(super) fn run(arguments: &VerifyArguments) -> ExitCode {
     output::start_log(LogFormat::Text);
-    arguments
-        .pipeline
-        .load_directory_and_run_command(async |files| match verify(arguments, &files).await {
+    arguments.pipeline.load_directory_and_run_command(async |mut files| {
+        for file in files.iter_mut().filter(|_| !arguments.rehearsal.follow) {
+            if let Err(reason) = find_checkpoint_store(&mut file.pipeline, arguments.pipeline.state_dir()).await {
+                complain!("error: {}", reason.line());
+                return ExitCode::from(VerifyVerdict::CannotKnow as u8);
+            }
+        }
+        match verify(arguments, &files).await {
             Ok(verdict) => ExitCode::from(verdict as u8),
             Err(error) => {
                 complain!("error: {}", error.diagnosis().line());
@@ -120,7 +126,8 @@ pub(super) fn run(arguments: &VerifyArguments) -> ExitCode {
                     _ => ExitCode::from(VerifyVerdict::CannotKnow as u8),
                 }
             }
-        })
+        }
+    })
 }
 
 async fn verify(arguments: &VerifyArguments, files: &[LoadedPipeline]) -> Result<VerifyVerdict, VerifyError> {

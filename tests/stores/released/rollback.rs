@@ -63,6 +63,31 @@ fn kafka_loses_no_event(db: Db) {
     assert_no_event_is_lost(&bed, kept_rows::relay(&bed, "", ""), "kafka", read);
 }
 
+over_each!(a_pipeline_that_began_without_a_disk_is_rolled_back: #[ignore] postgres, #[ignore] mysql, #[ignore] mariadb);
+fn a_pipeline_that_began_without_a_disk_is_rolled_back(db: Db) {
+    let bed = kept_rows::bed(db);
+    let pipeline = bed.fill(&kept_rows::pipeline(&bed, "", ""));
+    let container = |is_released: bool| {
+        let mut relay = Relay::new(&bed.name, &pipeline);
+        if is_released {
+            relay.rewrite(&format!("{pipeline}  checkpoint: {{type: kafka}}\n"));
+            relay.program = released();
+        }
+        relay
+    };
+    container(false).run_once();
+    let writer = Writer::start(&bed, 0, false);
+    for is_released in [false, true, false, true] {
+        let mut relay = container(is_released);
+        relay.start_ready();
+        relay.wait_published(300);
+        relay.stop();
+    }
+    let rows = writer.stop();
+    container(false).run_once();
+    kept_rows::account(rows, bed.reader(&["events"]).all()).assert_exact();
+}
+
 over_each!(an_id_from_a_counter_gets_no_suffix: #[ignore] postgres, #[ignore] mysql, #[ignore] mariadb);
 fn an_id_from_a_counter_gets_no_suffix(db: Db) {
     let bed = kept_rows::bed(db);

@@ -79,7 +79,9 @@ fn thirty_tenants_are_added_repaired_and_removed_without_loss_while_the_others_d
     let page = PAGE
         .edit("localhost:5432", address)
         .edit("localhost:9092", &brokers)
+        .edit("saas.dead", &format!("{topic}.dead"))
         .edit("saas.events", &topic);
+    kafka.create_topic(&format!("{topic}.dead"), 1, &[]);
     let [
         limits,
         grants,
@@ -189,6 +191,8 @@ fn thirty_tenants_are_added_repaired_and_removed_without_loss_while_the_others_d
             .batch_execute(drop_slot)
             .is_ok()
     });
+    // A gap does not heal by itself in an outbox that has lost its delivered rows.
+    saas.sql("tenant_02", "DELETE FROM outbox");
     saas.write_event("tenant_02", 1);
     saas.shell("mv tenant_02.yaml tenants/");
     assert!(saas.relay.wait_alert("failed").contains("tenant_02.yaml"));
@@ -210,7 +214,7 @@ fn thirty_tenants_are_added_repaired_and_removed_without_loss_while_the_others_d
     );
     assert_shows(
         &saas.shell("tailpost dlq list tenants/"),
-        "PIPELINE ID ...\ntenant_03 1 ...",
+        "PIPELINE ID ...\ntenant_03 0:0 ...",
     );
     kafka.alter_topic(&topic, &[("max.message.bytes", "1000000")]);
     eventually(DEADLINE, "the topic takes the dead letter", || {

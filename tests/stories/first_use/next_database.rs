@@ -67,15 +67,15 @@ fn follow_the_guide(shop: &Shop) {
     assert_eq!(user.bed.reader(&["events"]).all().len(), 420);
 }
 
-/// Copies the page's three keys into the user's file, and runs that file.
-fn go_to_production(user: &Newcomer, has_run: bool) {
+/// Copies the page's cleanup into the user's file, and runs that file.
+fn go_to_production(user: &Newcomer) {
     let page = user.with_own_names(
         &PRODUCTION
             .edit("topic: orders", "topic: <name>")
             .edit("public.", "<schema>."),
     );
     let [pipeline, grant, check, ..] = snippets::<5>(&page);
-    let keys = &pipeline[pipeline.find("  checkpoint:").unwrap()..];
+    let keys = &pipeline[pipeline.find("  cleanup:").unwrap()..];
     let trial = user.read("pipeline.yaml");
     fs::write(user.path("orders.yaml"), [&trial, keys].concat()).unwrap();
     if user.bed.db() == Db::Postgres {
@@ -84,11 +84,6 @@ fn go_to_production(user: &Newcomer, has_run: bool) {
         user.admin.run(&grant);
     }
     let export = format!("export POSTGRES_DSN='{}'", user.dsn);
-    if has_run {
-        user.run_in_shell(&format!(
-            "{export}\ntailpost position import orders.yaml --from data/*-????????.json"
-        ));
-    }
     user.run_in_shell(&format!("{export}\n{check}\ntailpost run orders.yaml"));
 }
 
@@ -102,7 +97,7 @@ fn the_setup_and_production_guides_work_with_a_role_from_a_services_console() {
     user.bed.admin().run(&user.bed.fill(&console));
     follow_the_guide(&shop);
     shop.write(421..=430);
-    go_to_production(user, true);
+    go_to_production(user);
     assert_eq!(user.bed.reader(&["events"]).all().len(), 430);
     let checked = user.run_in_shell(&format!("POSTGRES_DSN='{}' tailpost check orders.yaml", user.dsn));
     assert!(checked.contains("tailpost cannot leave its mark"), "{checked}");
@@ -112,7 +107,7 @@ fn carry_the_files(trial: Bed, next: Bed) {
     let (trial, next) = (open_shop(trial), open_shop(next));
     follow_the_guide(&trial);
     trial.write(421..=430);
-    go_to_production(&trial.user, true);
+    go_to_production(&trial.user);
     assert_eq!(trial.user.bed.reader(&["events"]).all().len(), 430);
 
     for file in ["pipeline.yaml", "setup.sql"] {
@@ -128,7 +123,7 @@ fn carry_the_files(trial: Bed, next: Bed) {
     next.user.create_role();
     next.user.run_printed_sql();
     next.write(1..=5);
-    go_to_production(&next.user, false);
+    go_to_production(&next.user);
     next.write(6..=10);
     next.user.run_in_shell(&format!(
         "export POSTGRES_DSN='{}'\ntailpost run orders.yaml",

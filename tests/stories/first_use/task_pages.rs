@@ -93,6 +93,10 @@ fn the_page_about_dead_letters_repairs_an_event_that_was_too_large() {
             .contains("tailpost give-up --stopped")
     );
     let file = operator.user.read("orders.yaml").edit("# dead_letter:", "dead_letter:");
+    let parsed: serde_yaml::Value = serde_yaml::from_str(&file).unwrap();
+    let topic = parsed["spec"]["dead_letter"]["config"]["topic"].as_str().unwrap();
+    bed.kafka
+        .create_topic(topic, 1, &[("retention.ms", "-1"), ("max.message.bytes", "8388608")]);
     fs::write(operator.user.path("orders.yaml"), file).unwrap();
     assert!(
         operator
@@ -110,7 +114,7 @@ fn the_page_about_dead_letters_repairs_an_event_that_was_too_large() {
 #[ignore = "make test-all"]
 fn the_page_about_gaps_refills_a_lost_slot() {
     let operator = Operator::new();
-    let [commands, shown, ..] = operator.snippets::<6>(include_str!("../../../docs/operate/gaps.md"));
+    let [commands, shown, ..] = operator.snippets::<7>(include_str!("../../../docs/operate/gaps.md"));
     let bed = &operator.user.bed;
     bed.app().run(&operator.event.repeat(120));
     bed.drop_log();

@@ -88,7 +88,7 @@ impl MongodbBed {
 
     /// A relay with this pipeline file (after `fill`), not started yet.
     pub fn relay(&self, pipeline: &str) -> Relay {
-        let mut relay = Relay::new(&self.name, &self.fill(pipeline));
+        let mut relay = Relay::with_file_and_halts(&self.name, &self.fill(pipeline));
         relay.keep_secret("tailpost-pw");
         relay
     }

@@ -110,7 +110,7 @@ impl TestBed {
 
     /// A relay with this pipeline file (after `fill`), not started yet. Each relay has its own state directory.
     pub fn relay(&self, pipeline: &str) -> Relay {
-        let mut relay = Relay::new(&self.name, &self.fill(pipeline));
+        let mut relay = Relay::with_file_and_halts(&self.name, &self.fill(pipeline));
         relay.keep_secret(&self.password());
         relay
     }

@@ -22,9 +22,11 @@ use tempfile::TempDir;
 
 use super::cli::{ANSWER_TIME, Ended, program, tailpost, tailpost_in};
 use super::http::Answer;
-use super::{DEADLINE, eventually, found, http, reaches};
+use super::{DEADLINE, EditText, eventually, found, http, reaches};
 
 const FAILPOINT: &str = "TAILPOST_FAILPOINT";
+const ADDED_FILE: &str = "\n  checkpoint: {type: file} # added";
+const ADDED_HALT: &str = "\n  refill: false # added";
 /// The variable with the milliseconds between two comparisons of the outboxes with the log. Only a build for tests reads it.
 pub const COMPARE_INTERVAL: &str = "TAILPOST_TEST_COMPARE_MS";
 
@@ -44,6 +46,8 @@ pub struct Relay {
     run: usize,
     expected_errors: Vec<String>,
     secrets: Vec<String>,
+    /// See [`Self::with_file_and_halts`].
+    states_defaults: bool,
 }
 
 /// Gives each Kafka sink the producer that TAILPOST_TEST_PRODUCER names, unless the test chooses one.
@@ -83,7 +87,34 @@ impl Relay {
             run: 0,
             expected_errors: Vec::new(),
             secrets: Vec::new(),
+            states_defaults: false,
         }
+    }
+
+    /// Like `new`, for the tests that read the checkpoint file or stage a halt at a gap. Unless the text decides, it gets
+    /// `checkpoint: {type: file}` and `refill: false`. `guarantees/no_disk` tests the defaults of these two.
+    pub fn with_file_and_halts(pipeline: &str, text: &str) -> Self {
+        let mut relay = Self::new(pipeline, text);
+        relay.states_defaults = true;
+        relay.rewrite(text);
+        relay
+    }
+
+    fn complete(&self, text: &str) -> String {
+        // A test may have read the completed file, and added its own settings.
+        let mut text = with_tested_producer(text)
+            .edit_if_present(ADDED_FILE, "")
+            .edit_if_present(ADDED_HALT, "");
+        let has = |key: &str| regex::Regex::new(&format!("(?m)^[^#]*{key}")).unwrap().is_match(&text);
+        if self.states_defaults && text.contains("\nspec:\n  ") {
+            let has_file = has("type: kafka") && !has("checkpoint:") && !has("exactly_once: true");
+            let halts = has("tailpost/v1") && !has("refill:");
+            text.truncate(text.trim_end().len());
+            text += if has_file { ADDED_FILE } else { "" };
+            text += if halts { ADDED_HALT } else { "" };
+            text += "\n";
+        }
+        text
     }
 
     /// A second relay with the same pipeline file and state directory, not started yet.
@@ -100,6 +131,7 @@ impl Relay {
             run: 0,
             expected_errors: Vec::new(),
             secrets: self.secrets.clone(),
+            states_defaults: self.states_defaults,
         }
     }
 
@@ -135,8 +167,7 @@ impl Relay {
 
     /// Replaces the pipeline file for the next run.
     pub fn rewrite(&mut self, text: &str) {
-        fs::write(self.folder.path().join("pipeline.yaml"), with_tested_producer(text))
-            .expect("write the pipeline file");
+        fs::write(self.folder.path().join("pipeline.yaml"), self.complete(text)).expect("write the pipeline file");
     }
 
     /// Replaces the pipeline file with an empty directory, which [`Self::write_file`] fills.
@@ -149,7 +180,7 @@ impl Relay {
     /// Writes `NAME.yaml` into the directory in one step, as Kubernetes does.
     pub fn write_file(&self, name: &str, text: &str) {
         let new = self.pipeline_file().join(".new");
-        fs::write(&new, with_tested_producer(text)).expect("write a pipeline file");
+        fs::write(&new, self.complete(text)).expect("write a pipeline file");
         fs::rename(&new, new.with_file_name(format!("{name}.yaml"))).expect("rename a pipeline file");
     }
 

@@ -12,7 +12,7 @@ pub(super) struct GapFacts {
     pub(super) is_same_log: bool,
     /// Whether the command line's flag has no effect any more.
     pub(super) is_flag_used: bool,
-    /// The setting `refill`.
+    /// The setting `refill`, or without it, whether the outboxes show that they keep their rows.
     pub(super) may_run_unattended: bool,
     pub(super) risks: Vec<String>,
     pub(super) sends_whole_outbox: bool,

@@ -12,10 +12,11 @@ pub(crate) mod preflight;
 pub mod risks;
 pub mod survey;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use decision::{GapFacts, RefillDecision};
-use survey::{PipelinePast, RefillSurvey};
+use survey::{KeptRows, PipelinePast, RefillSurvey};
 use tailpost_config::Pipeline;
 use tailpost_core::position::{Checkpoint, HighestKeys, History, Horizon, LogCoordinates, RecoveryFlag, RowsBeforeGap};
 use tailpost_core::report::plural::count_of;
@@ -62,6 +63,8 @@ pub struct DecidedRefill {
     pub before_next_halt: BeforeHalt,
     /// The checkpoint, if the decision holds only as long as no key has two rows.
     checkpoint_for_second_look: Option<Checkpoint>,
+    /// What each outbox shows about deleted rows. It is empty if the pipeline file or an operator has asked for the refill.
+    kept_rows: BTreeMap<Arc<str>, KeptRows>,
 }
 
 impl DecidedRefill {
@@ -75,14 +78,25 @@ impl DecidedRefill {
         }
     }
 
-    /// Records in the stream's first history that this refill sends the rows that the log did not bring.
+    /// Records this refill in the stream's first history.
     pub(crate) fn note_in(&self, history: &mut History) {
-        let Some(compared) = history.compared.as_mut().filter(|_| self.before.has_whole_log) else {
+        if let Some(reader) = history.reader.as_mut().filter(|_| !self.before.has_only_new_tables()) {
+            let gaps = &mut Arc::make_mut(reader).gaps;
+            gaps.refilled_us = Some(jiff::Timestamp::now().as_microsecond());
+            gaps.is_refill_checked = !self.kept_rows.is_empty();
+        }
+        let Some(compared) = history.compared.as_mut().map(Arc::make_mut) else {
             return;
         };
-        Arc::make_mut(compared).note_refill(&self.before, self.log_end);
-        if let (Some(reader), false) = (&mut history.reader, self.before.has_only_new_tables()) {
-            Arc::make_mut(reader).gaps.refilled_us = Some(jiff::Timestamp::now().as_microsecond());
+        if self.before.has_whole_log {
+            compared.note_refill(&self.before, self.log_end);
+        }
+        for (name, kept) in &self.kept_rows {
+            let outbox = Arc::make_mut(compared.tables.entry(Arc::clone(name)).or_default());
+            outbox.refilled_until = kept.complete_until;
+            if kept.complete_until.is_none() {
+                outbox.note_unproven_refill();
+            }
         }
     }
 
@@ -134,7 +148,7 @@ pub async fn respond_to_halt(
         Ok(survey) => survey,
         Err(passing) if passing.recovery_action() != RecoveryAction::Halt => return GapResponse::Fail(passing),
         Err(obstacle) => {
-            let is_wanted = before == BeforeHalt::Flag || pipeline.refill;
+            let is_wanted = before == BeforeHalt::Flag || pipeline.refill == Some(true);
             return GapResponse::Fail(explain_obstacle(identity, error, &obstacle, is_wanted));
         }
     };
@@ -142,8 +156,17 @@ pub async fn respond_to_halt(
     if decision == RefillDecision::WaitForOperator {
         return GapResponse::Fail(offer_refill(identity, error, &survey, &risks));
     }
+    let is_by_default = pipeline.refill.is_none()
+        && !survey.before.has_only_new_tables()
+        && matches!(decision, RefillDecision::Unattended | RefillDecision::Provisional);
     if survey.before.has_only_new_tables() {
         tracing::info!("a new table has rows that the log lacks, so a refill sends them first");
+    } else if is_by_default {
+        tracing::warn!(
+            gap = error.diagnosis().cause(),
+            "the log has a gap, and the outbox keeps its rows, so a refill sends {}. Some events will be redelivered",
+            survey.describe_count()
+        );
     } else {
         tracing::warn!(
             gap = error.diagnosis().cause(),
@@ -166,12 +189,20 @@ pub async fn respond_to_halt(
         );
     }
     let is_cautious = decision == RefillDecision::Cautious;
-    let reads_rest_of_log = survey.may_have_events_without_rows || is_cautious;
+    let kept_rows = if is_by_default {
+        survey.kept_rows
+    } else {
+        BTreeMap::new()
+    };
+    // The rest of the log may have the events of deleted rows.
+    let may_lack_rows = kept_rows.values().any(|kept| kept.complete_until.is_none());
+    let reads_rest_of_log = survey.may_have_events_without_rows || is_cautious || may_lack_rows;
     let (horizon, keys) = survey.next;
     GapResponse::Refill(Box::new(DecidedRefill {
         before: survey.before,
         log_end: survey.log_end,
         gap_kind,
+        kept_rows,
         next: (horizon.filter(|_| !reads_rest_of_log), keys),
         reads_rest_of_log,
         before_next_halt: if is_cautious {
@@ -193,7 +224,8 @@ fn gather_facts(
         before,
         is_same_log: past.gap_kind == Some(GapKind::LostLog),
         is_flag_used: identity.used_flag().is_some(),
-        may_run_unattended: past.pipeline.refill || survey.before.has_only_new_tables(),
+        may_run_unattended: past.pipeline.refill.unwrap_or_else(|| survey.shows_kept_rows())
+            || survey.before.has_only_new_tables(),
         risks: survey.risks(past),
         sends_whole_outbox: !past.has_whole_log() && survey.outboxes.iter().any(|rows| rows.are_all),
         has_unordered_outbox: survey.outboxes.iter().any(|rows| !rows.traits.has_known_order),

@@ -33,7 +33,14 @@ pub async fn check_halt(
     };
     let survey = match past.survey_gap().await {
         Ok(survey) => survey,
-        Err(obstacle) => return vec![failure(explain_obstacle(identity, error, &obstacle, pipeline.refill))],
+        Err(obstacle) => {
+            return vec![failure(explain_obstacle(
+                identity,
+                error,
+                &obstacle,
+                pipeline.refill == Some(true),
+            ))];
+        }
     };
     let (decision, risks) = gather_facts(identity, past, &survey, BeforeHalt::Nothing).decide();
     let halt = if decision != RefillDecision::WaitForOperator {
@@ -62,7 +69,7 @@ pub async fn check_refill(
     earlier: &[Finding],
 ) -> Vec<Finding> {
     // The file's own warning covers events without rows.
-    let is_expected = pipeline.refill && pipeline.source.events_without_rows().is_none();
+    let is_expected = pipeline.refill == Some(true) && pipeline.source.events_without_rows().is_none();
     if !is_expected || earlier.iter().any(|found| found.subject == REFILL) {
         return Vec::new();
     }

@@ -1,5 +1,6 @@
 //! The facts about a possible refill, for every database.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use tailpost_config::Pipeline;
@@ -32,6 +33,17 @@ pub struct RefillSurvey {
     pub may_have_events_without_rows: bool,
     /// Whether the database cannot show that, so that an operator's refill first tries to read the rest of the log.
     pub hides_deleted_rows: bool,
+    /// By the outboxes' names in the log. It is empty if the file sets `refill`, and on MongoDB.
+    pub kept_rows: BTreeMap<Arc<str>, KeptRows>,
+}
+
+/// What an outbox shows about the rows that somebody may have deleted.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct KeptRows {
+    /// Whether the outbox still has the last row from before the gap; `None` if it has had no row before the gap.
+    pub has_last_row: Option<bool>,
+    /// The counter's highest value, if the outbox has a row for each value from the gap's start up to there.
+    pub complete_until: Option<i64>,
 }
 
 /// What a later gap will bring.
@@ -119,6 +131,13 @@ impl PipelinePast<'_> {
 }
 
 impl RefillSurvey {
+    /// Whether a halt would save nothing: the outboxes keep their rows, and the refill need not send them all.
+    pub(crate) fn shows_kept_rows(&self) -> bool {
+        let mut shown = self.kept_rows.values().filter_map(|kept| kept.has_last_row).peekable();
+        let sends_all_rows = |rows: &RowsToRefill| rows.are_all && rows.count > 0;
+        shown.peek().is_some() && shown.all(|is_kept| is_kept) && !self.outboxes.iter().any(sends_all_rows)
+    }
+
     /// The reasons why only an operator may begin this refill.
     pub(crate) fn risks(&self, past: PipelinePast<'_>) -> Vec<String> {
         if self.before.has_only_new_tables() {

@@ -199,10 +199,10 @@ pub(super) fn check_cleanup_against_source(
 
 pub(super) fn warn_if_refill_has_no_effect(
     reader: &mut ConfigReader<'_>,
-    refill: &KeyValue<bool>,
+    refill: &KeyValue<Option<bool>>,
     source: &SourceConfig,
 ) {
-    if let (Ok(true), Some(at), Some(events)) = (&refill.value, refill.location(), source.events_without_rows()) {
+    if let (Ok(Some(true)), Some(at), Some(events)) = (&refill.value, refill.location(), source.events_without_rows()) {
         let text = format!("has no effect, because no row can bring back {events}: a gap halts the pipeline");
         reader.add_warning(at, text);
     }

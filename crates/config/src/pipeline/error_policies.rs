@@ -225,7 +225,7 @@ fn webhook_url_parser() -> ConfigValueParser<SecretString> {
 }
 
 const NO_PLACE: &str = "`dead_letter` needs a store for dead letters: add `spec.dead_letter: {type: kafka, config: \
-                        {topic: ...}}` or `{type: sqlite, config: {path: ...}}`";
+                        {topic: ...}}`. Without Kafka, name the store that has the checkpoint, or `sqlite` beside a checkpoint file";
 
 /// Fills in the default policy, which is `dead_letter` if `spec.dead_letter` is set, and `halt` otherwise.
 pub(super) fn fill_in_default_error_policies(

@@ -43,6 +43,7 @@ pub(crate) struct CrossKeyCheckState {
     /// The `layout` keys of all outbox processors.
     pub(super) layouts: Vec<KeyLocation>,
     pub(super) backfill: Option<(KeyLocation, BackfillConfig)>,
+    pub(super) is_start_stated: bool,
     pub(super) inspectors: Vec<InspectingProcessor>,
     /// The patterns in `tables` of all outbox processors.
     pub(super) outbox_patterns: Vec<(KeyLocation, OutboxPattern)>,

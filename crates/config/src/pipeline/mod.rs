@@ -105,6 +105,13 @@ pub struct Pipeline {
     pub audit: Option<AuditConfig>,
     pub dispatches: Option<DispatchOutputConfig>,
     pub checkpoint: CheckpointConfig,
+    /// Whether the file leaves the store to tailpost, and has a Kafka sink. `checkpoint` then names the default topic, until a
+    /// command has found the right store (`factories/checkpoint_choice`).
+    pub is_checkpoint_default: bool,
+    /// Tells the checkpoint apart from that of another pipeline with the same name in the default topic. It is usually empty.
+    pub checkpoint_suffix: String,
+    /// Whether the source has the setting `start`.
+    pub is_start_stated: bool,
     pub delivery: DeliveryConfig,
     pub restart: BackoffConfig,
     pub backfill: Option<BackfillConfig>,
@@ -112,8 +119,9 @@ pub struct Pipeline {
     pub existing_rows: Option<ExistingRows>,
     pub marks: Option<MarksConfig>,
     pub cleanup: Option<CleanupConfig>,
-    /// Whether the pipeline refills a gap from the outbox's rows without an operator.
-    pub refill: bool,
+    /// Whether the pipeline refills a gap from the outbox's rows without an operator. With `None`, it does so if the outboxes
+    /// show that they keep their rows.
+    pub refill: Option<bool>,
     /// Changes with the file's text and with the values of its placeholders. Only a pipeline with `cleanup` has it.
     pub settings_checksum: u32,
 }
@@ -202,6 +210,11 @@ impl Pipeline {
     /// Whether the checkpoint and the delivery records are kept on a server, where others may read them.
     pub fn has_checkpoint_on_server(&self) -> bool {
         self.checkpoint != CheckpointConfig::File
+    }
+
+    /// Whether the checkpoint is in Kafka although the file does not say so.
+    pub fn uses_default_checkpoint_topic(&self) -> bool {
+        self.is_checkpoint_default && self.has_checkpoint_on_server()
     }
 
     /// The number of sinks that must have a row's event before the row is marked as published, or deleted.

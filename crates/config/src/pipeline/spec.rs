@@ -43,7 +43,7 @@ keys! {
         dispatches: Option<DispatchOutputConfig> = audit::dispatch_output_parser().optional(),
         /// Where the [checkpoint](#checkpoint), the saved position in the database's log, is stored.
         checkpoint: Option<ParsedCheckpointConfig> =
-            checkpoint::checkpoint_parser().optional().with_documented_default("`file`, or the sink's type with `exactly_once`"),
+            checkpoint::checkpoint_parser().optional().with_documented_default("[Kafka with a Kafka sink](../operate/containers.md#where-the-checkpoint-is), else a file"),
         /// The [limits and timeouts](#delivery) of the delivery.
         delivery: DeliveryConfig = mapping(delivery::delivery_section()).or_empty_mapping(),
         /// The [waits](#restart) before a failed source or sink restarts.
@@ -60,9 +60,12 @@ keys! {
         marks: Option<MarksConfig> = marks::marks_parser().optional().only_in_tailpost_files(),
         /// [Deletes delivered rows](#cleanup) from the outbox tables.
         cleanup: Option<CleanupConfig> = backfill_replay_cleanup::cleanup_parser().optional().only_in_tailpost_files(),
-        /// After lost log, [sends the gap's rows](../operate/gaps.md#refill-without-an-operator)
-        /// instead of halting. Set it only if the outbox keeps its undelivered rows.
-        refill: bool = boolean().with_default(false).only_in_tailpost_files(),
+        /// Whether a gap in the log is [closed from the outbox's rows](../operate/gaps.md#refill-without-an-operator).
+        /// `false` always halts. Set `true` only if the outbox keeps its undelivered rows.
+        refill: Option<bool> = boolean()
+            .optional()
+            .only_in_tailpost_files()
+            .with_documented_default("if the outbox shows that it keeps its rows"),
     }
 }
 
@@ -88,13 +91,14 @@ pub(super) struct PipelineSpec {
     pub(super) audit: Option<AuditConfig>,
     pub(super) dispatches: Option<DispatchOutputConfig>,
     pub(super) checkpoint: CheckpointConfig,
+    pub(super) is_checkpoint_default: bool,
     pub(super) delivery: DeliveryConfig,
     pub(super) restart: BackoffConfig,
     pub(super) backfill: Option<BackfillConfig>,
     pub(super) existing_rows: Option<ExistingRows>,
     pub(super) marks: Option<MarksConfig>,
     pub(super) cleanup: Option<CleanupConfig>,
-    pub(super) refill: bool,
+    pub(super) refill: Option<bool>,
 }
 
 pub(super) fn spec_section() -> Section<PipelineSpec> {
@@ -208,6 +212,8 @@ fn build_spec(reader: &mut ConfigReader<'_>, keys: SpecKeys) -> ReadResult<Pipel
         ));
     }
     Ok(PipelineSpec {
+        is_checkpoint_default: matches!(keys.checkpoint.value, Ok(None))
+            && sink.as_kafka().is_some_and(|kafka| !kafka.exactly_once),
         source,
         processors,
         sink,
@@ -224,7 +230,8 @@ fn build_spec(reader: &mut ConfigReader<'_>, keys: SpecKeys) -> ReadResult<Pipel
         existing_rows: keys.existing_rows.value?,
         marks: marks?,
         cleanup: cleanup?,
-        refill: keys.refill.value?,
+        // DeltaForge's files have no key that turns the refill off.
+        refill: keys.refill.value?.or(reader.is_deltaforge_file().then_some(false)),
     })
 }
 
@@ -356,13 +363,12 @@ fn check_dead_letters_suit_sinks(
         None => return,
         Some(_) if sinks.share_one_kafka_cluster() => return,
         Some(_) if sinks.further.is_empty() => {
-            "a dead-letter topic needs a sink of type `kafka`, and the sink has another type: write `{type: sqlite, \
-             config: {path: ...}}`"
+            "a dead-letter topic needs a sink of type `kafka`, and the sink has another type: name the store that has \
+             the checkpoint, or `sqlite` beside a checkpoint file"
         }
         Some(_) => {
-            "a dead-letter topic needs all sinks to be of type `kafka` with the same `brokers`: write `{type: sqlite, \
-             config: {path: ...}}`. \
-             With `exactly_once`, move the other sinks into a pipeline of their own"
+            "a dead-letter topic needs all sinks to be of type `kafka` with the same `brokers`: name a shared \
+             store, or `sqlite` if the state directory lasts. With `exactly_once`, move the other sinks into a pipeline of their own"
         }
     };
     reader.refuse_value(at, message);

@@ -26,7 +26,7 @@ pub(super) fn check_and_resolve_checkpoint(
     if sink.kind == SinkKind::Queue && sink.facts.exactly_once? {
         return resolve_redis_checkpoint(reader, sink, written.as_ref());
     }
-    let checkpoint = choose_checkpoint_store(reader, &sink.facts, written.as_ref())?;
+    let checkpoint = choose_checkpoint_store(reader, sink, written.as_ref())?;
     if let CheckpointConfig::Kafka(topic) = &checkpoint {
         reject_reuse_of_checkpoint_topic(reader, topic);
     }
@@ -54,15 +54,16 @@ fn resolve_redis_checkpoint(
     }
 }
 
-/// Decides where the checkpoint is stored. The default is Kafka with `exactly_once`, and a file otherwise.
+/// Decides where the checkpoint is stored. The default is Kafka with a Kafka sink, and a file otherwise.
 fn choose_checkpoint_store(
     reader: &mut ConfigReader<'_>,
-    sink: &SinkFacts,
+    ParsedSink { kind, facts: sink, .. }: &ParsedSink,
     written: Option<&ParsedCheckpointConfig>,
 ) -> ReadResult<CheckpointConfig> {
     let exactly_once = sink.exactly_once?;
     let checkpoint = match (exactly_once, written) {
         (true, None) => CheckpointConfig::Kafka(CheckpointTopic::default()),
+        (false, None) if *kind == SinkKind::Kafka => CheckpointConfig::Kafka(CheckpointTopic::default()),
         (false, None) => CheckpointConfig::File,
         (true, Some(written)) if !matches!(written.checkpoint, CheckpointConfig::Kafka(_)) => {
             let kind = match &written.checkpoint {
@@ -79,8 +80,8 @@ fn choose_checkpoint_store(
     };
     if !matches!(checkpoint, CheckpointConfig::Kafka(_)) {
         for at in &sink.transaction_keys {
-            let message = "has no effect without `exactly_once: true` or `spec.checkpoint: {type: kafka}`: remove it, \
-                           or set one of these two";
+            let message =
+                "has no effect, because the checkpoint is not in Kafka: remove it, or remove `spec.checkpoint`";
             reader.refuse_key(at, message);
         }
     }

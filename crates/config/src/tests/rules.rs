@@ -85,7 +85,7 @@ fn a_minimal_file_gets_the_expected_defaults() {
         [ErrorPolicy::Halt; 3]
     );
     assert!(pipeline.dead_letter.is_none());
-    assert_eq!(pipeline.checkpoint, CheckpointConfig::File);
+    assert!(pipeline.is_checkpoint_default && matches!(pipeline.checkpoint, CheckpointConfig::Kafka(_)));
     assert_eq!(pipeline.transactional_id(), None);
     assert_eq!(
         pipeline.delivery,

@@ -104,17 +104,12 @@ fn transaction_settings_are_refused_without_exactly_once_or_a_kafka_checkpoint()
         "on_fenced: stop",
         "client_conf: {transaction.timeout.ms: 90000}",
     ] {
-        for checkpoint in ["labels", "checkpoint: {type: file}"] {
-            let text = match checkpoint {
-                "labels" => sink_with(key),
-                checkpoint => joined(key, checkpoint),
-            };
-            let line = violation(&text);
-            assert!(
-                line.contains("has no effect without `exactly_once: true` or `spec.checkpoint: {type: kafka}`"),
-                "{line}"
-            );
-        }
+        let line = violation(&joined(key, "checkpoint: {type: file}"));
+        assert!(
+            line.contains("has no effect, because the checkpoint is not in Kafka"),
+            "{line}"
+        );
+        loaded(&sink_with(key));
         loaded(&sink_with(&format!("exactly_once: true\n        {key}")));
         loaded(&joined(key, "checkpoint: {type: kafka}"));
     }
@@ -138,7 +133,7 @@ fn a_check_across_several_settings_is_skipped_only_if_one_of_those_settings_is_i
     let text = joined("exactly_once: true", "delivery: {transaction_interval: 0ms}");
     assert!(violation(&text).contains("expected 1ms to 1m"));
     // Other faults of the sink do not hide them.
-    let text = sink_with("on_fenced: stop").replace("brokers: ${KAFKA_BROKERS}", "brokers: x");
+    let text = joined("on_fenced: stop", "checkpoint: {type: file}").replace("brokers: ${KAFKA_BROKERS}", "brokers: x");
     let all = violations(&text);
     assert_eq!(all.len(), 2, "{all:#?}");
     assert!(all[0].contains("on_fenced: has no effect") && all[1].contains("`host:port`"));
@@ -229,5 +224,5 @@ fn using_the_checkpoint_topic_for_other_records_is_refused() {
     let text = sink_with("exactly_once: true").replace("\"${aggregate_type}.${event_type}\"", "tailpost-checkpoints");
     assert!(violation(&text).contains("spec.processors[0].topic: `tailpost-checkpoints` is the checkpoint topic"));
     // Without a checkpoint in Kafka it is a topic like any other.
-    loaded(&with("events.fallback", "tailpost-checkpoints"));
+    loaded(&spec_with("checkpoint: {type: file}").replace("events.fallback", "tailpost-checkpoints"));
 }

@@ -9,8 +9,8 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::Value;
 
 use super::{
-    BackfillPosition, ComparedOutboxes, EventPosition, Horizon, Horizons, IdCounters, InRowPosition, MongodbPosition,
-    MysqlPosition, Position, PostgresPosition, ReaderIdentity, RecentOutboxes,
+    BackfillPosition, ComparedOutboxes, EventPosition, Horizon, Horizons, IdCounters, InRowPosition, LogPosition,
+    MongodbPosition, MysqlPosition, Position, PostgresPosition, ReaderIdentity, RecentOutboxes,
 };
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -62,6 +62,24 @@ impl Checkpoint {
     }
 
     /// When the pipeline last began a refill, in microseconds since 1970.
+    /// Whether the pipeline that saved `earlier` has provably read further in the same log. It is false if an operator has set
+    /// `earlier` by hand.
+    pub fn has_overtaken(&self, earlier: &Self) -> bool {
+        let is_same_server = match (self.log_position(), earlier.log_position()) {
+            (LogPosition::Mysql(own), LogPosition::Mysql(other)) => own.server.is_same(&other.server),
+            _ => self.log_identity() == earlier.log_identity(),
+        };
+        let is_same_reader = self
+            .reader_identity()
+            .zip(earlier.reader_identity())
+            .is_some_and(|(own, other)| {
+                let is_same_slot = (own.file.slot.as_ref().zip(other.file.slot.as_ref()))
+                    .is_none_or(|(own, other)| own.is_same(other));
+                is_same_slot && own.file.has_overlapping_patterns(&other.file) && !other.gaps.is_set_by_hand
+            });
+        is_same_server && is_same_reader && self.log_coordinates() > earlier.log_coordinates()
+    }
+
     pub fn last_refill_us(&self) -> Option<i64> {
         self.reader_identity()?.gaps.refilled_us
     }

@@ -54,6 +54,9 @@ pub struct ComparedOutbox {
     /// The highest value that the table had before it was created again, until the new table is compared.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub former: Option<i64>,
+    /// The counter's highest value at a refill, until the log shows whether a row with the next value was deleted.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub refilled_until: Option<i64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub evidence: Option<GapEvidence>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -167,6 +170,12 @@ pub enum SkippedRows {
 }
 
 impl ComparedOutbox {
+    /// Raises the alert for a refill that may lack deleted rows.
+    pub fn note_unproven_refill(&mut self) {
+        self.possible_loss =
+            Some("a refill has closed a gap, but no counter shows that all its rows were still there".into());
+    }
+
     /// Whether the table's present rows may count as read: none is known yet, and nothing suggests that one is missed.
     pub fn needs_baseline(&self) -> bool {
         self.known.is_none() && self.evidence.is_none() && self.missed.is_none() && !self.awaits_first_event

@@ -45,6 +45,8 @@ pub struct PipelineFileFacts {
     pub value_formats: Vec<String>,
     /// Whether `cleanup.delete_unpublished` has applied. It applies again only after a run without it.
     pub has_given_up_rows: bool,
+    /// Whether the run has kept its checkpoint in Kafka. A default checkpoint then never falls back to a file.
+    pub has_checkpoint_in_kafka: bool,
 }
 
 /// The tables and message prefixes that earlier runs have selected, and whether their backfill is over.
@@ -72,6 +74,8 @@ pub struct GapHistory {
     pub gap_ended_us: Option<i64>,
     /// When the pipeline last began a refill, in microseconds since 1970.
     pub refilled_us: Option<i64>,
+    /// Whether that refill has searched the counters for deleted rows, so that the refill itself needs no alert.
+    pub is_refill_checked: bool,
     pub flags: RecoveryFlagUsage,
     /// When the pipeline last noticed that somebody else had changed its publication, in microseconds since 1970.
     pub publication_changed_us: Option<i64>,
@@ -145,6 +149,8 @@ impl Serialize for ReaderIdentity {
         serialize_if_set(&mut map, "was_ever_set_by_hand", &gaps.was_ever_set_by_hand)?;
         serialize_if_set(&mut map, "gap_ended_us", &gaps.gap_ended_us)?;
         serialize_if_set(&mut map, "refilled_us", &gaps.refilled_us)?;
+        serialize_if_set(&mut map, "is_refill_checked", &gaps.is_refill_checked)?;
+        serialize_if_set(&mut map, "has_checkpoint_in_kafka", &file.has_checkpoint_in_kafka)?;
         serialize_if_set(&mut map, "has_left_out", &selection.has_left_out)?;
         map.serialize_entry("destinations", &file.destinations)?;
         map.serialize_entry("servers", &file.servers)?;
@@ -290,6 +296,16 @@ impl PipelineFileFacts {
         both.filter(|(own, other)| !own.eq_ignore_ascii_case(other))
     }
 
+    /// Whether both files plainly read different databases of a server.
+    pub fn reads_other_database(&self, other: &Self) -> bool {
+        match self.slot.as_ref().zip(other.slot.as_ref()) {
+            Some((own, other)) => !own.is_same_database(other),
+            None => {
+                self.conflicting_default_databases(other).is_some() || !self.selected.shares_schema(&other.selected)
+            }
+        }
+    }
+
     pub fn has_overlapping_patterns(&self, other: &Self) -> bool {
         self.conflicting_default_databases(other).is_none() && self.selected.overlaps(&other.selected)
     }
@@ -389,7 +405,8 @@ mod tests {
         let full = concat!(
             r#"{"slot":{"name":"s","database":"d","database_id":1,"publication":"p"},"database":"d","#,
             r#""selected":{"prefixes":["a"]},"replaced":{},"is_set_by_hand":true,"was_ever_set_by_hand":true,"#,
-            r#""gap_ended_us":0,"refilled_us":0,"has_left_out":true,"destinations":["1"],"servers":["2"],"#,
+            r#""gap_ended_us":0,"refilled_us":0,"is_refill_checked":true,"has_checkpoint_in_kafka":true,"#,
+            r#""has_left_out":true,"destinations":["1"],"servers":["2"],"#,
             r#""key_encodings":["3"],"#,
             r#""value_formats":["avro"],"bare_ids":{"prefix":"a"},"flags":{"count":1,"last":"from_slot"},"#,
             r#""has_given_up_rows":true,"is_past_backfill":true,"first_run":{"started_us":4},"#,

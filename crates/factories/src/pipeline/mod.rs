@@ -4,6 +4,7 @@ mod clean_stop;
 mod loss_note;
 mod metric_tasks;
 mod parts;
+mod store_wait;
 mod upkeep;
 
 use std::path::PathBuf;
@@ -12,6 +13,7 @@ use std::sync::Arc;
 use clean_stop::CleanStopMarker;
 use parts::PipelineParts;
 use tailpost_config::Pipeline;
+use tailpost_core::report::Failure;
 use tailpost_core::report::shell::pipeline_arguments;
 use tailpost_facts::{AccessHistory, PipelineHandles};
 use tailpost_relay::supervisor::{PipelineError, Supervisor, report_end};
@@ -23,6 +25,11 @@ use tailpost_stores::dead_letters::notifier::WebhookNotifier;
 use tokio_util::sync::CancellationToken;
 use tracing::Instrument;
 use upkeep::MaintenanceTasks;
+
+use crate::checkpoint_choice::StoreChoice;
+
+const FOR_TEST_DATABASE: &str =
+    "if a test has recreated the database, use `tailpost run --dev`, or set `checkpoint: {type: file}`";
 
 /// Options for running a pipeline.
 #[derive(Debug, Clone)]
@@ -47,7 +54,7 @@ pub struct RunOptions {
 /// # Errors
 /// A failure that needs an operator. It is already logged and reported.
 pub async fn run_pipeline(
-    pipeline: Pipeline,
+    mut pipeline: Pipeline,
     file: PathBuf,
     options: RunOptions,
     handles: Arc<PipelineHandles>,
@@ -67,9 +74,24 @@ pub async fn run_pipeline(
     {
         handles.note_earlier_run();
     }
-    let audit = span.in_scope(|| AuditHandle::start(&pipeline, &options.state_dir, &handles));
     let mut metric_tasks =
         span.in_scope(|| metric_tasks::start_metric_tasks(&pipeline, &file, &options.state_dir, &handles));
+    let mut choice = None;
+    if pipeline.is_checkpoint_default {
+        let waiting = Box::pin(store_wait::wait_for_store(&mut pipeline, &file, &options, &handles));
+        match stop
+            .run_until_cancelled(waiting.instrument(span.clone()))
+            .await
+            .transpose()
+        {
+            Ok(Some(chosen)) => choice = Some(chosen),
+            ended => {
+                span.in_scope(|| report_end(&handles, ended.as_ref().err().map(Failure::diagnosis)));
+                return ended.map(drop);
+            }
+        }
+    }
+    let audit = span.in_scope(|| AuditHandle::start(&pipeline, &options.state_dir, &handles));
     let mut maintenance = span.in_scope(|| MaintenanceTasks::start(&pipeline, &file, &options, &handles));
     let clean_stop = CleanStopMarker::record_run_start(&pipeline, &options.state_dir, &handles);
     let repair_alone = (options.neighbours.len() > 1).then(|| {
@@ -111,9 +133,14 @@ pub async fn run_pipeline(
     let failure = result.as_ref().err();
     let may_need_flag = matches!(failure, Some(PipelineError::Source(error)) if !error.fault().is_setup);
     let reason = failure.map(|error| error.describe_for_operator(&handles.name, &options.state_dir, needs_store));
+    // A test suite that recreates its database meets the checkpoint of the last one.
+    let may_be_test = choice == Some(StoreChoice::ExistingTopic) && handles.stream_start_count() == 0;
+    let remedies = repair_alone
+        .into_iter()
+        .chain(may_be_test.then(|| FOR_TEST_DATABASE.to_owned()));
     report_end(
         &handles,
-        reason.map(|reason| reason.with_remedies(repair_alone.filter(|_| may_need_flag))),
+        reason.map(|reason| reason.with_remedies(remedies.filter(|_| may_need_flag))),
     );
     result
 }

@@ -10,6 +10,7 @@ use tailpost_facts::{PipelineHandles, SinkHandles};
 use tailpost_processors::ProcessorChain;
 use tailpost_relay::supervisor::{PartsFactory, SinkIndex};
 use tailpost_sink::SinkError;
+use tailpost_sink_kafka::make_checkpoint_writer;
 use tailpost_source::backfill_plan::BackfillPurpose;
 use tailpost_source::{LogChannel, PipelineIdentity, ReadAhead, SourceError, SourceOptions};
 use tailpost_state::earlier_runs::EarlierRunSearch;
@@ -50,7 +51,7 @@ impl PipelineParts {
             pipeline: pipeline.clone(),
             state_dir: state_dir.clone(),
             neighbours: options.neighbours,
-            reader: &StoredTraces,
+            reader: &StoredTraces::Everywhere,
         };
         let identity = PipelineIdentity::for_run(traces, file, options.flag)
             .with_first_start_judge(options.judge_first_start)
@@ -81,7 +82,7 @@ impl PartsFactory for PipelineParts {
     type Sink = AnySink;
 
     fn open_checkpoint_store(&self) -> Result<Self::Store, CheckpointError> {
-        let store = AnyCheckpointStore::open(&self.pipeline, &self.state_dir)?;
+        let store = AnyCheckpointStore::open(&self.pipeline, &self.state_dir, make_checkpoint_writer)?;
         let store = StoreWithLocalCopy::new(store, &self.pipeline, &self.state_dir);
         let store = StoreWithNotes {
             store,

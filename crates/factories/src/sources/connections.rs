@@ -2,12 +2,17 @@
 
 use futures_util::future::BoxFuture;
 use tailpost_backfill::check_halt;
+use tailpost_core::position::{Checkpoint, Position};
 use tailpost_core::report::finding::Finding;
-use tailpost_source::contract::{DatabaseLeftovers, FirstStart, OwnershipEvidence, Removal, SetupCheck, SetupRequest};
+use tailpost_source::contract::{
+    DatabaseLeftovers, FirstStart, OwnershipEvidence, Removal, SetupCheck, SetupRequest, StreamRequest,
+};
+use tailpost_source::start::LogServer;
 use tailpost_source::{PipelineIdentity, PositionOrTraces, RecoveryOverride, SourceError};
+use tailpost_state::earlier_runs::EarlierRunTrace;
 use tailpost_table_access::comparison::find_open_gap;
 
-use super::start::{predict_start, reject_foreign_checkpoint};
+use super::start::{predict_start, reject_foreign_checkpoint, reserve_position};
 use super::{ConnectionEnd, SourceConnection, StoreLock, rows_of};
 
 /// The work of the commands that start a connection, or take some of its steps.
@@ -29,6 +34,26 @@ pub trait Connections {
         identity: &'a PipelineIdentity,
         evidence: OwnershipEvidence<'a>,
     ) -> BoxFuture<'a, Result<DatabaseLeftovers, SourceError>>;
+
+    /// Whether this checkpoint is plainly from another server, or from another database of this server.
+    fn is_of_other_database<'a>(
+        &'a self,
+        identity: &'a PipelineIdentity,
+        saved: &'a Checkpoint,
+    ) -> BoxFuture<'a, Result<bool, SourceError>>;
+
+    /// Lists the traces that the server itself keeps.
+    fn list_traces<'a>(
+        &'a self,
+        identity: &'a PipelineIdentity,
+    ) -> BoxFuture<'a, Result<Vec<EarlierRunTrace>, SourceError>>;
+
+    /// See [`reserve_position`].
+    fn reserve_position<'a>(
+        &'a self,
+        identity: &'a PipelineIdentity,
+        request: &'a StreamRequest,
+    ) -> BoxFuture<'a, Result<(), SourceError>>;
 
     /// The DSN's user, as the SQL of a remedy must name it.
     fn account(&self) -> BoxFuture<'_, Option<String>>;
@@ -75,6 +100,35 @@ impl<S: SetupCheck + Removal> Connections for S {
             }
             Ok(leftovers)
         })
+    }
+
+    fn is_of_other_database<'a>(
+        &'a self,
+        identity: &'a PipelineIdentity,
+        saved: &'a Checkpoint,
+    ) -> BoxFuture<'a, Result<bool, SourceError>> {
+        Box::pin(async move {
+            let Ok(position) = Position::from(saved.log_position()).try_into() else {
+                return Ok(true);
+            };
+            let mut server = self.connect(identity.profile()).await?;
+            Ok(server.recognise(&position).await?.is_some() || identity.is_of_other_database(saved, server.slot()))
+        })
+    }
+
+    fn list_traces<'a>(
+        &'a self,
+        identity: &'a PipelineIdentity,
+    ) -> BoxFuture<'a, Result<Vec<EarlierRunTrace>, SourceError>> {
+        Box::pin(async move { self.connect(identity.profile()).await?.query_traces().await })
+    }
+
+    fn reserve_position<'a>(
+        &'a self,
+        identity: &'a PipelineIdentity,
+        request: &'a StreamRequest,
+    ) -> BoxFuture<'a, Result<(), SourceError>> {
+        Box::pin(async move { reserve_position(&mut self.connect(identity.profile()).await?, identity, request).await })
     }
 
     fn account(&self) -> BoxFuture<'_, Option<String>> {

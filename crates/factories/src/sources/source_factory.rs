@@ -1,11 +1,13 @@
 //! Runs a source's connections one after another: the next one follows a backfill, or passes the gap at which the last has halted.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use tailpost_backfill::{BeforeHalt, DecidedRefill, GapResponse, Rows, respond_to_halt};
 use tailpost_config::SourceConfig;
 use tailpost_core::report::{Diagnosis, Failure, RecoveryAction};
+use tailpost_facts::SourceHandle;
 use tailpost_source::backfill_plan::{BackfillPlan, BackfillPurpose};
 use tailpost_source::contract::{AcceptedGapEnd, LookedAhead, StreamRequest};
 use tailpost_source::{
@@ -54,6 +56,22 @@ impl SourceFactory {
 
     pub fn identity(&self) -> &PipelineIdentity {
         &self.identity
+    }
+
+    /// Creates the slot of a pipeline that nothing shows to have run, although its checkpoint's store cannot be read.
+    pub(crate) async fn reserve_position(&self, source_handle: SourceHandle) -> Result<(), SourceError> {
+        let request = StreamRequest {
+            stall_timeout: Duration::MAX,
+            progress_timeout: Duration::MAX,
+            once: false,
+            again: false,
+            source_handle,
+            report: self.report.clone(),
+            backfill: Arc::clone(&self.backfill),
+            accepted: self.accepted.clone(),
+            looked_ahead: self.looked_ahead.clone(),
+        };
+        self.source.reserve_position(&self.identity, &request).await
     }
 
     /// Runs the source until its connection ends, and goes on after a gap that it may refill.

@@ -52,6 +52,8 @@ pub enum ConnectionEnd {
 enum StartMode<'m, 'a> {
     Run(&'m mut SourceConnection<'a>),
     Check(&'m PositionOrTraces, &'m mut Vec<Finding>),
+    /// The checkpoint's store cannot be read, so only a start without any past may go on.
+    Reserve(&'m PositionOrTraces, &'m StreamRequest),
 }
 
 struct OpenStream<S: LogServer> {
@@ -61,14 +63,15 @@ struct OpenStream<S: LogServer> {
     owes_rows: bool,
 }
 
-/// Takes the steps up to the decision. Returns `None` only to `check`, if a running instance makes a prediction meaningless.
+/// Takes the steps up to the decision. Returns `None` to `check` if a running instance makes a prediction meaningless,
+/// and to a reservation if the pipeline has a past.
 async fn plan_start<S: LogServer>(
     server: &mut S,
     identity: &PipelineIdentity,
     mut mode: StartMode<'_, '_>,
 ) -> Result<Option<(StartPlan, S::Start)>, SourceError> {
     let (checkpoint, traces, flag, refusal) = match &mut mode {
-        StartMode::Check(loaded, _) => (
+        StartMode::Check(loaded, _) | StartMode::Reserve(loaded, _) => (
             loaded.from.clone(),
             loaded.traces.found.clone(),
             RecoveryOverride::Nothing,
@@ -113,6 +116,7 @@ async fn plan_start<S: LogServer>(
     let terms = StartTerms::choose::<S::Position>(identity, approved, past)?;
 
     let new_slot = server.new_slot_point(&terms.wanted);
+    let is_new = terms.wanted.is_first_start && terms.wanted.has_no_past();
     match &mut mode {
         StartMode::Run(run) => {
             // A refill needs the trace's position too, so it counts before any gap is found.
@@ -125,13 +129,27 @@ async fn plan_start<S: LogServer>(
                 tracing::warn!(%position, "{notice}");
                 run.log.batches.last = Some(position.clone());
             }
+            if is_new {
+                let judging = server.keep_lock_during(Box::pin(identity.judge_first_start(&StartPoint::Anywhere)));
+                run.store_lock.keep_during(judging).await??;
+            }
             if let Some(point) = &new_slot {
                 WaitingRows::decide(identity.judge_first_start(point).await, terms.applied_flag())?;
             }
             server.prepare(&terms.wanted, &run.request).await?;
         }
+        StartMode::Reserve(..) if !is_new => return Ok(None),
+        StartMode::Reserve(_, request) => {
+            if let Some(point) = &new_slot {
+                identity.judge_first_start(point).await?;
+            }
+            server.prepare(&terms.wanted, request).await?;
+        }
         StartMode::Check(_, findings) => {
             findings.extend(terms.findings());
+            if is_new && let Err(refusal) = identity.judge_first_start(&StartPoint::Anywhere).await {
+                findings.push(Finding::bad("first start", refusal.diagnosis()));
+            }
             if let Some(point) = &new_slot {
                 findings.extend(check_first_start(identity, point).await);
             }
@@ -283,6 +301,23 @@ pub async fn predict_start<S: LogServer>(
     }
     server.check_stream(&found, &plan, findings).await?;
     Ok(Some(plan))
+}
+
+/// Makes the server keep its log from now on, for a pipeline that cannot read its checkpoint's store yet. Does nothing if the
+/// server has the pipeline's slot, or if a trace shows an earlier run.
+pub(super) async fn reserve_position<S: LogServer>(
+    server: &mut S,
+    identity: &PipelineIdentity,
+    request: &StreamRequest,
+) -> Result<(), SourceError> {
+    if !server.lacks_slot() {
+        return Ok(());
+    }
+    let loaded = identity.position_or_earlier_run_traces(None).await;
+    match Box::pin(plan_start(server, identity, StartMode::Reserve(&loaded, request))).await? {
+        Some((_, found)) => server.create_slot_early(&found, request).await,
+        None => Ok(()),
+    }
 }
 
 /// Fails if the checkpoint is plainly another pipeline's or another server's, unless the flag passes that.

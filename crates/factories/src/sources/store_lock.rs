@@ -82,7 +82,7 @@ impl StoreLock {
     }
 
     /// Whether a running instance of the pipeline has the lock.
-    pub(super) async fn is_held(pipeline: &Pipeline) -> Result<bool, SourceError> {
+    pub(crate) async fn is_held(pipeline: &Pipeline) -> Result<bool, SourceError> {
         let Some(lock) = request(pipeline) else {
             return Ok(false);
         };

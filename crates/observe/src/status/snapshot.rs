@@ -76,6 +76,11 @@ impl PipelineStatus {
             marks: facts.marks.clone(),
             last_refill: saved
                 .as_ref()
+                .filter(|saved| {
+                    saved
+                        .reader_identity()
+                        .is_some_and(|reader| !reader.gaps.is_refill_checked)
+                })
                 .and_then(|saved| u64::try_from(saved.last_refill_us()? / 1_000_000).ok()),
             // The count may already include some of the later letters.
             open_dead_letters: counted_open.max(dead.saturating_sub(made_before_count)),

@@ -103,7 +103,8 @@ impl<P: PartsFactory> SourceConnector<P> {
             let reason = error.diagnosis();
             let wait = match error.recovery_action() {
                 RecoveryAction::RetryWhenThereIsRoom => Duration::ZERO,
-                RecoveryAction::StandBy | RecoveryAction::WaitForReader => STAND_BY,
+                // A source that waits for its lock itself notices a takeover sooner.
+                RecoveryAction::StandBy | RecoveryAction::WaitForReader => STAND_BY.saturating_sub(begun.elapsed()),
                 RecoveryAction::Retry | RecoveryAction::Halt => backoff.next_delay(),
             };
             match error.recovery_action() {

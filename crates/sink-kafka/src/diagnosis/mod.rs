@@ -1,5 +1,6 @@
 //! Uses separate clients to find out why a producer is stalled. librdkafka retries most failures without naming them.
 
+pub(crate) mod cluster_state;
 pub(crate) mod producer_activity;
 pub(crate) mod reachability;
 
@@ -154,8 +155,8 @@ pub(crate) async fn ask_each_broker_while_stalled(producer: Weak<Producer>) {
 fn diagnose_wait_cause(kafka: &config::KafkaConfig, admin: &LazyKafkaAdmin, stall: Option<&Stall>) -> ClusterFinding {
     let metadata = match reachability::fetch_cluster_metadata(kafka, CHECK_INTERVAL * 2) {
         Ok(metadata) => metadata,
-        Err(reachability::UnreachableReason::NoAnswer(_)) => return ClusterFinding::NoAnswer,
         Err(reachability::UnreachableReason::Advertised(fault)) => return ClusterFinding::Answers(Some(fault)),
+        Err(_) => return ClusterFinding::NoAnswer,
     };
     let (Some(stall), Some(broker)) = (stall, metadata.brokers().first()) else {
         return ClusterFinding::Answers(None);

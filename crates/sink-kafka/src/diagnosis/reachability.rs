@@ -30,7 +30,9 @@ const STATISTICS_INTERVAL_MS: &str = "200";
 /// Why a cluster cannot be used. The texts are the same as a running sink shows.
 #[derive(Debug, thiserror::Error, Failure)]
 pub(crate) enum UnreachableReason {
-    /// The brokers refuse the client or do not answer.
+    /// The client's settings are invalid, or the brokers refuse its login or its certificate.
+    #[error("{}", .0.cause())]
+    Refused(Diagnosis),
     #[error("{}", .0.cause())]
     NoAnswer(Diagnosis),
     /// A broker answers, but none of the advertised addresses accepts a connection.
@@ -86,7 +88,7 @@ pub(crate) fn fetch_cluster_metadata(
         // By default, librdkafka forgets the advertised addresses as soon as it reaches none of them.
         .set("metadata.recovery.strategy", "none")
         .create_with_context(watch)
-        .map_err(|error| UnreachableReason::NoAnswer(producer_creation_error(&error, kafka).diagnosis()))?;
+        .map_err(|error| UnreachableReason::Refused(producer_creation_error(&error, kafka).diagnosis()))?;
     let client = TokenRenewingClient::new(client, kafka);
     let reports = NativeQueue::main_queue_of(client.client());
     let watch = client.context();
@@ -102,7 +104,7 @@ pub(crate) fn fetch_cluster_metadata(
             client.poll(Duration::ZERO);
         }
         if let Some(refusal) = watch.refusal.get() {
-            return Err(UnreachableReason::NoAnswer(refusal.clone()));
+            return Err(UnreachableReason::Refused(refusal.clone()));
         }
         // librdkafka asks for the brokers by itself. After that answer it closes the connection to the configured
         // address, and our request is lost if its answer has not arrived yet.

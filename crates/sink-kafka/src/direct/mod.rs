@@ -3,6 +3,7 @@
 //! The module `machine` decides, and has the rules that make this safe. `driver` does the I/O.
 
 mod batch;
+mod checkpoint_writer;
 mod connection;
 mod driver;
 mod login;
@@ -18,6 +19,7 @@ mod wire;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+pub use checkpoint_writer::make_checkpoint_writer;
 use driver::{SharedMachine, drive};
 use login::repeat_while_rate_limited;
 use machine::{Goal, Machine, MachineSettings};

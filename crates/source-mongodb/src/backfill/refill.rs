@@ -126,7 +126,7 @@ pub(crate) async fn look_ahead(
             let traits = outbox.describe().await?;
             // A backfill that is still due needs some of the old documents.
             let has_old = traits.has_known_order
-                && past.pipeline.refill
+                && past.pipeline.refill == Some(true)
                 && !past.owes_limited_backfill()
                 && outbox.count_maybe_left_out().await? > 0;
             let old = has_old.then(|| {

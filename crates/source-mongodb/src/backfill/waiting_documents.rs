@@ -60,10 +60,12 @@ async fn survey_outbox(
     let time = doc! {"$convert": {"input": {"$ifNull": [field, "$_id"]}, "to": "date", "onError": null}};
     let is_older = doc! {"$lt": [time, DateTime::from_millis(since.as_millisecond())]};
     let older = vec![doc! {"$match": {"$expr": is_older}}, doc! {"$limit": 1}];
+    let number = server.query_size(collection).await?.rows;
     Ok(Some(OutboxWithRows {
         name: collection.full_name(),
         table: Some(Arc::new(table)),
-        count: count_of(server.query_size(collection).await?.rows, "documents"),
+        count: count_of(number, "documents"),
+        number,
         age: match server.count(collection, older).await? {
             0 => RowAge::AllNewer,
             _ => RowAge::Unknown,

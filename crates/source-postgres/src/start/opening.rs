@@ -211,7 +211,7 @@ impl WalServer {
     }
 
     /// Creates the slot, after dropping an unusable one if `drop_first` is set. Events before `from` are skipped.
-    async fn create_slot(
+    pub(super) async fn create_slot(
         &mut self,
         drop_first: bool,
         from: Lsn,

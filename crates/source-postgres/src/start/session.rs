@@ -5,6 +5,7 @@
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
+use std::time::Duration;
 
 use async_trait::async_trait;
 use futures_util::future::BoxFuture;
@@ -14,6 +15,7 @@ use tailpost_core::position::{
     Checkpoint, History, Landmark, LogPosition, Lsn, PostgresPosition, ReaderIdentity, SlotIdentity,
 };
 use tailpost_core::report::finding::Finding;
+use tailpost_core::report::{Failure, RecoveryAction};
 use tailpost_core::scope::Scope;
 use tailpost_source::contract::StreamRequest;
 use tailpost_source::error::Remedies;
@@ -45,6 +47,8 @@ use crate::publication::{PublicationCoverage, readers};
 use crate::reading::read_wal;
 use crate::stream::commit_wait::ask_for_server_start;
 use crate::stream::socket::ReplicationSocket;
+
+const SLOT_POLLS_PER_SECOND: u32 = 10;
 
 /// A server, and the pipeline that wants to read its slot.
 pub struct WalServer {
@@ -245,6 +249,20 @@ impl WalServer {
         }
     }
 
+    /// Returns true as soon as the slot's reader has ended, and false after a second.
+    async fn wait_briefly_for_slot(&mut self) -> Result<bool, PostgresError> {
+        // A standby instance must not keep one of the server's WAL senders.
+        self.client = None;
+        for _ in 0..SLOT_POLLS_PER_SECOND {
+            tokio::time::sleep(Duration::from_secs(1) / SLOT_POLLS_PER_SECOND).await;
+            self.reached.slot = self.reached.control.query_slot(&self.config.slot).await?;
+            if self.active_pid().is_none() {
+                return Ok((self.reached.slot.as_ref()).is_some_and(|slot| slot.invalidation_cause().is_none()));
+            }
+        }
+        Ok(false)
+    }
+
     /// Whether a stream can start at the slot's own position. The server ends it at a row that is older than the publication.
     async fn is_slot_readable(&self) -> Result<bool, PostgresError> {
         Ok(self.reached.find_rows_before_publication(Lsn::ZERO).await?.is_none())
@@ -332,6 +350,10 @@ impl LogServer for WalServer {
         Some(&self.own_slot)
     }
 
+    fn lacks_slot(&self) -> bool {
+        self.reached.slot.is_none()
+    }
+
     async fn recognise(&mut self, saved: &PostgresPosition) -> Result<Option<StartObstacle>, SourceError> {
         let error = check_same_server(saved, &self.reached.starter.server).err();
         Ok(error.map(|error| StartObstacle::Foreign(error.into())))
@@ -346,7 +368,11 @@ impl LogServer for WalServer {
         self.is_slot_usable = (self.reached.slot.as_ref())
             .is_some_and(|slot| check_slot_kind(slot, self.settings()).is_ok() && slot.invalidation_cause().is_none());
         if let Some(pid) = self.active_pid().filter(|_| self.is_slot_usable) {
-            return Err(self.ownership().diagnose_busy_slot(pid, past).await.into());
+            let busy = self.ownership().diagnose_busy_slot(pid, past).await;
+            let stands_by = busy.recovery_action() == RecoveryAction::StandBy && !log.is_start_position_known();
+            if !stands_by || !self.wait_briefly_for_slot().await? {
+                return Err(busy.into());
+            }
         }
         if log.is_start_position_known() {
             return Ok(());
@@ -486,6 +512,13 @@ impl LogServer for WalServer {
         log: &mut LogChannel,
     ) -> Result<(OpenWal, Checkpoint), SourceError> {
         Ok(Box::pin(self.open_stream(start, plan, request, log)).await?)
+    }
+
+    async fn create_slot_early(&mut self, start: &SlotStart, request: &StreamRequest) -> Result<(), SourceError> {
+        if let PostgresStartPlan::CreateSlot { drop_first, from } = start.plan {
+            Box::pin(self.create_slot(drop_first, from, &request.source_handle)).await?;
+        }
+        Ok(())
     }
 
     async fn check_stream(

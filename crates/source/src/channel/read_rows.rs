@@ -56,7 +56,7 @@ pub struct RowColumns {
     content: Vec<usize>,
     /// The primary key, if it is one integer.
     pub(super) number: Option<usize>,
-    time: Option<usize>,
+    pub time: Option<usize>,
     time_form: TimeFormat,
     /// MongoDB's key, which dates a document without a time if it is an ObjectId.
     object_id: Option<usize>,

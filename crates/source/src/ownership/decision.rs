@@ -151,6 +151,7 @@ impl StartFacts<'_> {
                     RecoveryOverride::Refill { .. } => Some(self.now_us),
                     _ => gaps.refilled_us,
                 },
+                is_refill_checked: gaps.is_refill_checked,
                 flags,
                 publication_changed_us: gaps.publication_changed_us,
             },

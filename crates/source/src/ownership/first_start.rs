@@ -218,6 +218,10 @@ impl PipelineIdentity {
         if traces.pipeline.backfill.is_none() && !traces.pipeline.source.server_keeps_position() {
             return None;
         }
+        // A container without a volume is the ordinary place for a pipeline with the default topic.
+        if traces.pipeline.uses_default_checkpoint_topic() {
+            return None;
+        }
         let has_no_copy = traces.pipeline.checkpoint != CheckpointConfig::File && !traces.has_checkpoint_copy();
         let why = traces
             .why_state_folder_is_temporary()

@@ -29,9 +29,9 @@ pub use first_start::{EarlierRuns, START_OF_OTHER_SERVER};
 pub use identity_locks::{IdentityLocks, LockHolder, RECHECK_DELAY};
 pub use recovery_flag::GivenFlag;
 use recovery_flag::RecoveryFlagHistory;
-use tailpost_config::Pipeline;
+use tailpost_config::{CheckpointConfig, Pipeline};
 use tailpost_core::position::{
-    Checkpoint, OutboxFacts, PipelineFileFacts, ReaderIdentity, RecoveryFlag, UnprefixedIdOutbox,
+    Checkpoint, OutboxFacts, PipelineFileFacts, ReaderIdentity, RecoveryFlag, SlotIdentity, UnprefixedIdOutbox,
 };
 use tailpost_core::report::log_failure;
 use tailpost_core::report::shell::pipeline_arguments;
@@ -162,6 +162,7 @@ impl PipelineIdentity {
             key_encodings: pipeline.key_encoding_hashes(),
             value_formats: pipeline.sorted_value_formats(),
             servers: pipeline.broker_address_hashes(),
+            has_checkpoint_in_kafka: matches!(pipeline.checkpoint, CheckpointConfig::Kafka(_)),
             has_given_up_rows: pipeline
                 .cleanup
                 .as_ref()
@@ -220,6 +221,17 @@ impl PipelineIdentity {
 
     pub fn profile(&self) -> &Arc<ReaderProfile> {
         &self.profile
+    }
+
+    /// Whether the run that saved this checkpoint read another database of the same server. `slot` is this pipeline's.
+    pub fn is_of_other_database(&self, saved: &Checkpoint, slot: Option<&SlotIdentity>) -> bool {
+        let own = PipelineFileFacts {
+            slot: slot.cloned(),
+            ..self.facts.file.clone()
+        };
+        saved
+            .reader_identity()
+            .is_some_and(|saved| saved.file.reads_other_database(&own))
     }
 
     pub(crate) fn selected_patterns(&self) -> &Scope {

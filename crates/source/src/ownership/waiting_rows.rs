@@ -35,6 +35,8 @@ pub enum StartPoint {
         end: FirstStart,
     },
     LogEnd(FirstStart),
+    /// Stands for the rules that hold wherever a first start begins.
+    Anywhere,
 }
 
 /// An outbox that has rows, or that cannot be read.
@@ -45,6 +47,8 @@ pub struct OutboxWithRows {
     pub table: Option<Arc<Table>>,
     /// Such as "20 rows".
     pub count: String,
+    /// The number of rows; `u64::MAX` if it is not known.
+    pub number: u64,
     pub age: RowAge,
     /// Why no backfill can send the rows.
     pub obstacle: Option<Diagnosis>,
@@ -81,6 +85,10 @@ pub struct FirstStartFacts {
     pub has_log_all_rows: bool,
     /// Whether the log may have a selected event before its end.
     pub may_log_have_events: bool,
+    /// A topic that has records of another producer, if the log has more events than the outboxes have rows.
+    pub topic_with_old_events: Option<String>,
+    /// Says how the file would move the keys that another producer has written.
+    pub moved_keys: Option<Diagnosis>,
 }
 
 impl RowAge {
@@ -102,6 +110,7 @@ impl OutboxWithRows {
             name: name.to_owned(),
             table: None,
             count: "rows".to_owned(),
+            number: u64::MAX,
             age: RowAge::Unknown,
             obstacle: Some(SourceError::from(error).describe_without_flags()),
         }
@@ -116,6 +125,9 @@ impl FirstStartFacts {
     /// # Errors
     /// The start is refused until the file decides.
     pub fn decide(&self, point: &StartPoint) -> Result<RowsToSend, SourceError> {
+        if let Some(moved) = &self.moved_keys {
+            return Err(refuse_moved_keys(moved));
+        }
         if let StartPoint::LogEnd(end) = point {
             let may_skip = self.may_log_have_events || !self.outboxes.is_empty();
             return if may_skip { Err(refuse_latest(end)) } else { Ok(None) };
@@ -139,6 +151,9 @@ impl FirstStartFacts {
                 _ => continue,
             };
             return Err(self.refuse_rows(point, outbox, &reason));
+        }
+        if let (Some(topic), StartPoint::OldestLog { end, .. }) = (&self.topic_with_old_events, point) {
+            return Err(refuse_old_log(topic, end, !self.outboxes.is_empty()));
         }
         let sent = Vec::from_iter(self.outboxes.iter().filter(|outbox| outbox.obstacle.is_none()));
         Ok(match sent[..] {
@@ -169,7 +184,7 @@ impl FirstStartFacts {
         ));
         let position = match point {
             StartPoint::OldestLog { end, .. } => end.to_setting(),
-            StartPoint::NewSlot { .. } | StartPoint::LogEnd(_) => None,
+            StartPoint::NewSlot { .. } | StartPoint::LogEnd(_) | StartPoint::Anywhere => None,
         };
         let position = position
             .map(|setting| format!(", and `{setting}` in the source"))
@@ -188,6 +203,35 @@ impl FirstStartFacts {
     }
 }
 
+fn refuse_moved_keys(moved: &Diagnosis) -> SourceError {
+    SourceError::Refused {
+        cause: format!("this is a first start, and {}", moved.cause()),
+        remedies: Remedies::default()
+            .with_advice(moved.remedy().unwrap_or_default())
+            .with_advice("to move the keys all the same, set `partitioner: murmur2_random` there"),
+    }
+}
+
+/// If rows wait, the first remedy must send them.
+fn refuse_old_log(topic: &str, end: &FirstStart, has_rows: bool) -> SourceError {
+    let (mut remedies, mut skipped) = (Remedies::default(), "them");
+    if has_rows {
+        remedies =
+            remedies.with_advice("to send only the outbox's rows, write `start: {backfill: true}` in the source");
+        skipped = "those rows too";
+    }
+    let position = end.to_setting().unwrap_or_default();
+    SourceError::Refused {
+        cause: format!(
+            "this is a first start, and the pipeline file must say whether to send the log's earlier events: topic \
+             `{topic}` may have them from another relay"
+        ),
+        remedies: remedies
+            .with_advice(format!("to skip {skipped}, write `{position}` in the source"))
+            .with_advice("to send all events, write `start: earliest`"),
+    }
+}
+
 fn refuse_latest(end: &FirstStart) -> SourceError {
     let remedies = Remedies::default().with_advice("to send the earlier events, remove `start`");
     SourceError::Refused {
@@ -199,6 +243,11 @@ fn refuse_latest(end: &FirstStart) -> SourceError {
     }
 }
 
+/// Whether the file says nothing about the rows of its outbox tables.
+pub fn leaves_rows_undecided(pipeline: &Pipeline) -> bool {
+    pipeline.existing_rows.is_none() && pipeline.backfill.is_none() && pipeline.source.selects_outbox_tables()
+}
+
 impl PipelineIdentity {
     pub fn with_first_start_judge(self, judge: FirstStartJudge) -> Self {
         Self {
@@ -207,11 +256,8 @@ impl PipelineIdentity {
         }
     }
 
-    /// Whether this is a pipeline whose file says nothing about the rows of its outbox tables.
     pub(crate) fn leaves_rows_undecided(&self) -> bool {
-        self.pipeline().is_some_and(|pipeline| {
-            pipeline.existing_rows.is_none() && pipeline.backfill.is_none() && pipeline.source.selects_outbox_tables()
-        })
+        self.pipeline().is_some_and(leaves_rows_undecided)
     }
 
     pub fn set_owes_waiting_rows(&self, owes: bool) {
@@ -231,7 +277,11 @@ impl PipelineIdentity {
         let is_due = |pipeline: &&Pipeline| match point {
             StartPoint::LogEnd(_) => pipeline.backfill.is_none(),
             StartPoint::OldestLog { begins: None, .. } if pipeline.is_deltaforge_file => false,
-            StartPoint::OldestLog { .. } | StartPoint::NewSlot { .. } => self.leaves_rows_undecided(),
+            StartPoint::OldestLog { .. } => {
+                self.leaves_rows_undecided() || !(pipeline.is_start_stated || pipeline.is_deltaforge_file)
+            }
+            StartPoint::NewSlot { .. } => self.leaves_rows_undecided(),
+            StartPoint::Anywhere => !pipeline.is_deltaforge_file,
         };
         let Some((judge, pipeline)) = self.judge.zip(self.pipeline().filter(is_due)) else {
             return Ok(None);
@@ -309,6 +359,7 @@ mod tests {
                 columns: Vec::new(),
             };
             facts.outboxes.push(OutboxWithRows {
+                number: 1,
                 name: "t".to_owned(),
                 table: Some(Arc::new(table)),
                 count: "1 row".to_owned(),

@@ -25,7 +25,8 @@ pub struct FirstStartAnswer {
 
 /// A connection to the server whose log a pipeline wants to read. The methods stand in the order of a start.
 ///
-/// No method decides whether a gap is passed. Only `lock`, `prepare`, `open`, `announce_start` and `read` may change the server.
+/// No method decides whether a gap is passed. Only `lock`, `prepare`, `open`, `create_slot_early`,
+/// `announce_start` and `read` may change the server.
 #[async_trait]
 pub trait LogServer: Send + Sized {
     type Position: TryFrom<Position, Error = Position> + Send;
@@ -36,6 +37,11 @@ pub trait LogServer: Send + Sized {
     /// The slot that the pipeline would read; `None` on a server that keeps no position.
     fn slot(&self) -> Option<&SlotIdentity> {
         None
+    }
+
+    /// Whether the server keeps no log for the pipeline until it gets a slot.
+    fn lacks_slot(&self) -> bool {
+        false
     }
 
     /// Returns the obstacle if this position is plainly from another server.
@@ -96,6 +102,11 @@ pub trait LogServer: Send + Sized {
         request: &StreamRequest,
         log: &mut LogChannel,
     ) -> Result<(Self::Stream, Checkpoint), SourceError>;
+
+    /// Replaces `open` while the checkpoint's store cannot be read. A later start takes the slot over.
+    async fn create_slot_early(&mut self, _start: &Self::Start, _request: &StreamRequest) -> Result<(), SourceError> {
+        Ok(())
+    }
 
     /// Replaces `open` in `tailpost check`.
     async fn check_stream(

@@ -4,12 +4,15 @@ use tailpost_config::Pipeline;
 use tailpost_core::position::Checkpoint;
 
 use super::Document;
+use super::kafka::checkpoint_key;
 
 /// The pipeline and source that a checkpoint belongs to.
 #[derive(Debug, Clone)]
 pub struct CheckpointOwner {
     pub(super) pipeline: String,
     pub(super) source: String,
+    /// See [`Pipeline::checkpoint_suffix`].
+    pub(super) suffix: String,
 }
 
 impl CheckpointOwner {
@@ -17,11 +20,20 @@ impl CheckpointOwner {
         Self {
             pipeline: pipeline.to_owned(),
             source: source.to_owned(),
+            suffix: String::new(),
         }
     }
 
     pub fn from_pipeline(pipeline: &Pipeline) -> Self {
-        Self::new(&pipeline.name, pipeline.source.id())
+        Self {
+            suffix: pipeline.checkpoint_suffix.clone(),
+            ..Self::new(&pipeline.name, pipeline.source.id())
+        }
+    }
+
+    /// The key of the checkpoint's records in Kafka.
+    pub(super) fn record_key(&self) -> String {
+        checkpoint_key(&self.pipeline, &self.source) + &self.suffix
     }
 
     pub fn build_document(&self, position: &Checkpoint) -> Document {

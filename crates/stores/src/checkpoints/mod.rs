@@ -19,7 +19,7 @@ use file::FileStore;
 pub use file::FileStoreError;
 use futures_util::future::BoxFuture;
 pub use kafka::KafkaStoreError;
-use kafka::{KafkaStore, WrittenBy};
+use kafka::{KafkaStore, WriterFactory, WrittenBy};
 pub use location::{CheckpointLocation, read_saved_position};
 use shared::SharedCheckpointStore;
 pub(crate) use shared::SharedStoreError;
@@ -103,7 +103,7 @@ pub fn peek_checkpoint<'a>(
                 pipeline.source.id(),
             )?,
         };
-        if pipeline.checkpoint != CheckpointConfig::File {
+        if pipeline.has_checkpoint_on_server() && !pipeline.is_checkpoint_default {
             FileStore::check_no_leftover_file(state_dir, name)?;
         }
         Ok(document)
@@ -217,13 +217,20 @@ impl AnyCheckpointStore {
     ///
     /// # Errors
     /// The checkpoint file cannot be locked, or it exists although the checkpoint is kept elsewhere.
-    pub fn open(pipeline: &Pipeline, state_dir: &Path) -> Result<Self, CheckpointError> {
+    pub fn open(pipeline: &Pipeline, state_dir: &Path, make_writer: WriterFactory) -> Result<Self, CheckpointError> {
         let writer = if pipeline.sink.is_exactly_once() {
             WrittenBy::Sink
         } else {
             WrittenBy::Own
         };
-        let store = CheckpointLocation::from_pipeline(pipeline).open(pipeline, state_dir, writer)?;
+        let mut store = CheckpointLocation::from_pipeline(pipeline).open(pipeline, state_dir, writer)?;
+        if let Self::Kafka(store) = &mut store {
+            store.use_writers_of(make_writer);
+            // The default topic is chosen beside a file only if it has the later checkpoint.
+            if pipeline.is_checkpoint_default && StateFileKind::Checkpoint.path(state_dir, &pipeline.name).exists() {
+                FileStore::open(state_dir, CheckpointOwner::from_pipeline(pipeline))?.rename_with_moved_suffix()?;
+            }
+        }
         if !matches!(store, Self::File(_)) {
             // Ignoring a leftover file would silently restart the stream without its position.
             FileStore::check_no_leftover_file(state_dir, &pipeline.name)?;

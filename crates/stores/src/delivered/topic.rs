@@ -101,7 +101,7 @@ impl DeliveryNoteTopic {
                 name: format!("{}.cleanup", topic.name),
                 ..topic.clone()
             },
-            key_prefix: format!("{}/", pipeline.name),
+            key_prefix: format!("{}{}/", pipeline.name, pipeline.checkpoint_suffix),
         };
         Some(Self {
             address: Arc::new(address),

@@ -28,7 +28,7 @@ pub struct StoreWithLocalCopy<S> {
     /// The last position of this session.
     latest: Option<Checkpoint>,
     has_failed: bool,
-    /// False if the database server keeps a position too.
+    /// False if the database server keeps a position too, or if the default topic has the checkpoint.
     is_needed: bool,
 }
 
@@ -41,7 +41,7 @@ impl<S> StoreWithLocalCopy<S> {
             written: None,
             latest: None,
             has_failed: false,
-            is_needed: !pipeline.source.server_keeps_position(),
+            is_needed: !(pipeline.source.server_keeps_position() || pipeline.uses_default_checkpoint_topic()),
         }
     }
 

@@ -20,14 +20,23 @@ use tailpost_state::earlier_runs::{
 
 use crate::checkpoints::{self, Document};
 
-/// Reads the state directory, and the stores that the pipeline file can reach.
+/// The places that a search reads.
 #[derive(Debug)]
-pub struct StoredTraces;
+pub enum StoredTraces {
+    /// The state directory, and the stores that the pipeline file can reach.
+    Everywhere,
+    /// Only the state directory, for a search while the stores are known not to answer.
+    OnDisk,
+}
 
 impl TraceReader for StoredTraces {
     fn find_traces<'a>(&self, search: &'a EarlierRunSearch) -> BoxFuture<'a, FoundTraces> {
+        let asks_servers = matches!(self, Self::Everywhere);
         Box::pin(async move {
-            let mut traces = servers::find_earlier_runs_in_stores(&search.pipeline, &search.state_dir).await;
+            let mut traces = FoundTraces::default();
+            if asks_servers {
+                traces = servers::find_earlier_runs_in_stores(&search.pipeline, &search.state_dir).await;
+            }
             folder::find_earlier_runs_in_state_folder(search, &mut traces);
             traces
         })

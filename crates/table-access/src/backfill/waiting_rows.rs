@@ -49,7 +49,7 @@ pub(crate) async fn survey_outboxes(
         if table.is_readable {
             let published = join_with_and([table.published.clone()]);
             let count = connection.count_rows_up_to(table, &published, MAX_COUNTED).await?;
-            counted.extend(describe_count(count).map(|count| (table, count)));
+            counted.extend(describe_count(count).map(|text| (table, text, count)));
         } else if !has_no_pages(&mut connection, table).await? {
             let denied = TableError::Denied {
                 table: table.name.to_string(),
@@ -60,7 +60,7 @@ pub(crate) async fn survey_outboxes(
     }
     let copied = connection.list_tables_awaiting_copy().await?;
     connection.limit_query_time().await?;
-    for (table, count) in with_progress("dating the waiting rows", counted) {
+    for (table, count, number) in with_progress("dating the waiting rows", counted) {
         let is_copied = copied.iter().any(|name| **name == *table.name);
         let obstacle = connection
             .require_snapshot_support()
@@ -70,6 +70,7 @@ pub(crate) async fn survey_outboxes(
             name: table.name.to_string(),
             table: Some(Arc::clone(&table.table)),
             count,
+            number: if number < MAX_COUNTED { number } else { u64::MAX },
             age: find_age(&mut connection, source, table, since)
                 .await
                 .unwrap_or(RowAge::Unknown),

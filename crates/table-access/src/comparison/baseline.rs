@@ -11,6 +11,7 @@ use tailpost_source::channel::read_rows::ReadRows;
 use super::outboxes::Outboxes;
 use super::queries::{Answer, Question, answer};
 use crate::SqlDatabase;
+use crate::refill::kept_rows::{COMMIT_TIMEOUT, has_each_number};
 
 /// Gives a baseline to each outbox that lacks one, and that no evidence or gap is about. A locked table gets none.
 pub(crate) async fn take_baselines(
@@ -30,14 +31,37 @@ pub(crate) async fn take_baselines(
     let names = Vec::from_iter(listing.keys().cloned());
     let mut outboxes = Outboxes::from_stored(ComparedOutboxes::clone(compared));
     outboxes.apply_listing(Some(listing), 0);
+    let mut wait_left = COMMIT_TIMEOUT;
     for name in names {
         let outbox = outboxes.change(&name, 0);
         let Some(table) = outbox.comparable().cloned() else {
             continue;
         };
-        let question = Question::Rows(outbox.ask(table, 0, false, false));
+        let question = Question::Rows(outbox.ask(Arc::clone(&table), 0, false, false));
         match answer(database, &mut connection, &reader, question).await {
-            Ok(Answer::Rows(found)) => _ = outbox.apply_answer(found),
+            Ok(Answer::Rows(found)) => {
+                // The baseline would hide the deleted rows between a refill's decision and the log's new position.
+                let later = outbox
+                    .facts
+                    .refilled_until
+                    .zip(found.highest)
+                    .filter(|(last, highest)| last < highest);
+                if let Some(((last, highest), connection)) = later.zip(connection.as_mut()) {
+                    outbox.facts.refilled_until = Some(highest);
+                    if !has_each_number(
+                        connection,
+                        &table.table,
+                        table.quoted_column(),
+                        last..highest,
+                        &mut wait_left,
+                    )
+                    .await?
+                    {
+                        outbox.facts.note_unproven_refill();
+                    }
+                }
+                outbox.apply_answer(found);
+            }
             Err(error) if !error.is_lock_timeout() => return Err(error),
             _ => {}
         }

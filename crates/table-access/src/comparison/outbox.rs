@@ -453,6 +453,28 @@ impl Outbox {
         false
     }
 
+    /// Once the log has brought later rows, looks for the row after a refill's last one. Returns true if that raises an alert.
+    /// That row's transaction may still be open, so only a second round decides, or the `is_last` one.
+    pub(super) fn judge_end_of_refill(&mut self, round: &Round, is_last: bool) -> bool {
+        let Some(last) = self
+            .facts
+            .refilled_until
+            .map(Point::from)
+            .filter(|last| round.sent_top > Some(*last))
+        else {
+            return false;
+        };
+        let is_missing = !self.known.contains(last + 1);
+        if is_missing && !is_last && self.compared_top <= Some(last) {
+            return false;
+        }
+        self.facts.refilled_until = None;
+        if is_missing {
+            self.facts.note_unproven_refill();
+        }
+        is_missing
+    }
+
     /// Ends a round whose suspects the log has brought, or that are reported. The outbox may keep `share` runs.
     pub(super) fn close_round(&mut self, round: &Round, share: usize) {
         round.suspects.iter().for_each(|point| self.known.add((*point, *point)));

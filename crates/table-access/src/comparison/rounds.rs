@@ -310,6 +310,7 @@ impl Comparison {
         };
         let corrected = Vec::from_iter(round.suspects.extract_if(.., is_read));
         outbox.note_corrected(corrected);
+        self.is_alert_outdated |= outbox.judge_end_of_refill(&round, self.sweeps_left.is_some());
         let may_be_deleted = !self.has_cleanup && outbox.may_delete_rows();
         let rows = match &round.keys {
             _ if !round.suspects.is_empty() => Rows::Missed,

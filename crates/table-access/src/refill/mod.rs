@@ -1,11 +1,13 @@
 //! Gathers the facts about a refill from the tables of an SQL database.
 
+pub(crate) mod kept_rows;
 pub(crate) mod migration;
 pub(crate) mod rows;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use kept_rows::find_kept_rows;
 use migration::{before_bound_despite_migration, is_altered_after};
 use rows::is_dated_by_server;
 use tailpost_backfill::refill::risks::{OutboxOutlook, OutboxTraits, OutboxWords, RowsToRefill, TableEvidence};
@@ -157,6 +159,7 @@ pub(crate) async fn survey_gap(
         }
     }
     survey.may_have_events_without_rows |= empty_tables == tables.len();
+    survey.kept_rows = find_kept_rows(&mut connection, past, &tables).await?;
     let plan = past.refill_plan(survey.before.clone());
     let tables = plan_tables(&plan, &mut connection, tables, None, None).await?;
     for mut planned in with_progress("surveying the gap", tables) {
@@ -324,7 +327,7 @@ pub(crate) async fn look_ahead(
         let is_named = !named_order(past.pipeline, |pattern| pattern_matches_table(pattern, table)).is_empty();
         let has_counter = (0..table.columns.len()).any(|at| table.is_counter(at));
         let mut traits = describe_outbox(past, table, is_named || has_counter);
-        if is_named && past.pipeline.refill {
+        if is_named && past.pipeline.refill == Some(true) {
             for planned in plan_tables(&plan, &mut connection, vec![table.clone()], None, None).await? {
                 let ambiguity = check_order_ambiguity(&plan, &mut connection, &planned).await?;
                 traits.order_ambiguity = ambiguity.map(|risk| risk.text);

@@ -19,3 +19,4 @@ spec:
       config:
         id: kafka
         brokers: ${KAFKA_BROKERS}
+  checkpoint: {type: file}  # the demo's built-in broker has no transactions

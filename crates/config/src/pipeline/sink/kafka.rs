@@ -109,6 +109,10 @@ impl KafkaConfig {
         })
     }
 
+    pub fn is_partitioner_stated(&self) -> bool {
+        self.client_conf.iter().any(|(name, _)| name == PARTITIONER)
+    }
+
     pub fn key_hash(&self) -> KeyHash {
         let given = self.client_conf.iter().find(|(name, _)| name == PARTITIONER);
         let named = given.and_then(|(_, value)| {

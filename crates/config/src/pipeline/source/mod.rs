@@ -150,7 +150,8 @@ fn start_position_section<T: 'static>(value: fn() -> ConfigValueParser<T>) -> Se
     let start = value().with_default("earliest").named("start").with_description(
         "Where a pipeline [without a checkpoint](../operate/gaps.md#a-start-without-a-checkpoint) begins: at the \
          oldest change in the slot, binlog or oplog, or at the log's end. `latest` is refused if it may skip an event. A slot \
-         that exists is read from its position, even with `latest`.",
+         that exists is read from its position, even with `latest`. Without this setting, a first start that may send another \
+         relay's events again is [refused](../operate/backfill.md).",
     );
     let synonym = value()
         .documented_as(ValueDescription::Anything)
@@ -168,6 +169,7 @@ fn start_position_section<T: 'static>(value: fn() -> ConfigValueParser<T>) -> Se
                     "`start_position` is DeltaForge's name for `start`: set only one of the two",
                 ));
             }
+            reader.facts.is_start_stated = start.is_set() || synonym.is_set();
             synonym.value?.map_or(start.value, Ok)
         },
     )

@@ -103,6 +103,8 @@ fn omitting_a_key_equals_setting_its_documented_default() {
             };
             // The checksum covers the file's text, which differs.
             with.pipeline.settings_checksum = without.pipeline.settings_checksum;
+            // A stated `start` also answers the question of a first start.
+            with.pipeline.is_start_stated = without.pipeline.is_start_stated;
             *is_seen = true;
             if format!("{:?}", with.pipeline) != format!("{:?}", without.pipeline) {
                 faults.insert(format!("`{}` is not {default} by default", entry.at.typed));

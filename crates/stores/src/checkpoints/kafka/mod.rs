@@ -4,6 +4,7 @@
 //! transactions, so that a fenced instance cannot overwrite the checkpoint of a newer instance. Either the store's own
 //! producer writes them, or the sink writes them together with its records.
 
+pub mod default_topic;
 mod read;
 mod record;
 mod writer;
@@ -11,16 +12,19 @@ mod writer;
 use std::fmt;
 use std::sync::{Arc, Mutex, PoisonError};
 
+use futures_util::future::BoxFuture;
 pub(crate) use read::for_each_record;
-pub use record::{PARTITION, PositionRecord};
+pub(super) use record::checkpoint_key;
+pub use record::{PARTITION, PositionRecord, suffix_for};
 use tailpost_clients::kafka::admin::{KafkaAdmin, LazyKafkaAdmin};
-use tailpost_clients::kafka::checkpoint_topic::ensure_checkpoint_topic;
+use tailpost_clients::kafka::checkpoint_topic::{dry_run_checkpoint_topic_setup, ensure_checkpoint_topic};
 use tailpost_clients::kafka::remedies::explain_client_error;
 use tailpost_config as config;
 use tailpost_config::CheckpointTopic;
 use tailpost_core::delivery::{DeliveryError, DeliveryErrorKind};
 use tailpost_core::position::Checkpoint;
-use tailpost_core::report::{Diagnosis, Failure, diagnosis};
+use tailpost_core::report::{Diagnosis, Failure};
+use writer::LibrdkafkaWriter;
 
 use super::document::{Document, VERSION};
 use super::{AcceptedGapTracker, CheckpointError, CheckpointOwner, CheckpointStore};
@@ -104,23 +108,32 @@ impl From<DeliveryError> for KafkaStoreError {
     }
 }
 
+/// A transactional producer of checkpoints. A running pipeline keeps it for long, so the Kafka sink lends it one without
+/// librdkafka's threads.
+pub trait CheckpointWriter: Send {
+    /// Shuts out the older producers with the same transactional id.
+    fn fence(&mut self) -> BoxFuture<'_, Result<(), KafkaStoreError>>;
+
+    /// Saves a value durably, or a tombstone. If the outcome is unknown, the next save settles it first.
+    fn save<'a>(&'a mut self, key: &'a str, value: Option<&'a [u8]>) -> BoxFuture<'a, Result<(), KafkaStoreError>>;
+}
+
+/// Makes the writer for a topic and a transactional id. Returns `None` if the sink's settings need librdkafka.
+pub type WriterFactory = fn(&Arc<config::KafkaConfig>, &str, &str) -> Option<Box<dyn CheckpointWriter>>;
+
 /// The checkpoint store of one pipeline in a Kafka topic.
 pub struct KafkaStore {
     kafka: Arc<config::KafkaConfig>,
     topic: CheckpointTopic,
     checkpoint_owner: CheckpointOwner,
-    /// The store's own producer; `None` if the sink saves the checkpoints.
-    own: Option<StoreProducer>,
+    /// The id of the store's own producer; `None` if the sink saves the checkpoints.
+    transactional_id: Option<String>,
+    make_writer: Option<WriterFactory>,
+    /// The store's own producer, which is created when the checkpoint is loaded. The mutex only makes the store `Sync`.
+    writer: Option<Mutex<Box<dyn CheckpointWriter>>>,
     /// Whether a position is known to have been saved, by this instance or a former one.
     is_saved: bool,
     gap: AcceptedGapTracker,
-}
-
-/// The store's own producer, which is created when the checkpoint is loaded. Lock it only on blocking threads.
-#[derive(Clone)]
-struct StoreProducer {
-    transactional_id: Arc<str>,
-    writer: Arc<Mutex<Option<writer::PositionWriter>>>,
 }
 
 impl fmt::Debug for KafkaStore {
@@ -141,7 +154,7 @@ impl KafkaStore {
         writer: WrittenBy,
     ) -> Self {
         // Use another transactional id than the sink's, because both can be in use at the same time.
-        let own = format!("{}.checkpoint", kafka.transactional_id);
+        let own = format!("{}{}.checkpoint", kafka.transactional_id, checkpoint_owner.suffix);
         let transactional_id = match writer {
             WrittenBy::Own => Some(own),
             WrittenBy::Sink => None,
@@ -152,10 +165,9 @@ impl KafkaStore {
             kafka,
             topic,
             checkpoint_owner,
-            own: transactional_id.map(|transactional_id| StoreProducer {
-                transactional_id: transactional_id.into(),
-                writer: Arc::default(),
-            }),
+            transactional_id,
+            make_writer: None,
+            writer: None,
             is_saved: false,
             gap: AcceptedGapTracker::default(),
         }
@@ -189,39 +201,79 @@ impl KafkaStore {
             .await
     }
 
+    /// Lets the store save with the writers of this factory.
+    pub(crate) fn use_writers_of(&mut self, factory: WriterFactory) {
+        self.make_writer = Some(factory);
+    }
+
     async fn save_document(&mut self, document: Document) -> Result<(), KafkaStoreError> {
-        // Without a producer there is nothing to write: the sink has saved the checkpoint already.
-        if let Some(own) = self.own.clone() {
-            let record = PositionRecord::new(&document).map_err(|error| KafkaStoreError::Unavailable {
-                reason: diagnosis!("cannot save checkpoint: {error}"),
-            })?;
-            let topic = self.topic.name.clone();
-            run_blocking(move || own.save(&topic, &record.key, Some(&record.value))).await?;
-        }
+        self.write(Some(document.to_json_line().as_bytes())).await?;
         self.is_saved = true;
+        Ok(())
+    }
+
+    /// Writes nothing if the sink saves the checkpoints.
+    async fn write(&mut self, value: Option<&[u8]>) -> Result<(), KafkaStoreError> {
+        let key = self.checkpoint_owner.record_key();
+        match &mut self.writer {
+            Some(writer) => {
+                writer
+                    .get_mut()
+                    .unwrap_or_else(PoisonError::into_inner)
+                    .save(&key, value)
+                    .await
+            }
+            None if self.transactional_id.is_none() => Ok(()),
+            None => Err(KafkaStoreError::Fenced {
+                topic: self.topic.name.clone(),
+                reason: "the checkpoint was not loaded".into(),
+            }),
+        }
+    }
+
+    /// Creates the topic if it is missing, and checks its settings. A dry run only says whether that would succeed.
+    async fn ensure_topic(&self, is_dry_run: bool) -> Result<(), KafkaStoreError> {
+        let (kafka, topic) = (Arc::clone(&self.kafka), self.topic.clone());
+        run_blocking(move || {
+            let admin = create_admin_client(&kafka)?;
+            let ensured = if is_dry_run {
+                dry_run_checkpoint_topic_setup(&admin, &topic)
+            } else {
+                ensure_checkpoint_topic(&admin, &topic).map_err(DeliveryError::from)
+            };
+            // Closing the client takes a tenth of a second, which would delay each takeover.
+            tokio::task::spawn_blocking(move || drop(admin));
+            Ok(ensured?)
+        })
+        .await
+    }
+
+    /// Replaces the producer of the previous session, and shuts out all other instances.
+    async fn fence(&mut self, id: &str) -> Result<(), KafkaStoreError> {
+        self.writer = None;
+        let (kafka, topic) = (&self.kafka, &self.topic.name);
+        let lent = self.make_writer.and_then(|make| make(kafka, topic, id));
+        let mut writer = lent.unwrap_or_else(|| Box::new(LibrdkafkaWriter::new(kafka, topic, id)));
+        writer.fence().await?;
+        self.writer = Some(Mutex::new(writer));
         Ok(())
     }
 
     /// Fences all instances, and writes a tombstone for the checkpoint.
     pub(crate) async fn delete_checkpoint(&mut self) -> Result<(), CheckpointError> {
         self.load().await?;
-        if let Some(own) = self.own.clone() {
-            let (topic, key) = (
-                self.topic.name.clone(),
-                record::checkpoint_key(&self.checkpoint_owner.pipeline, &self.checkpoint_owner.source),
-            );
-            run_blocking(move || own.save(&topic, &key, None)).await?;
-        }
-        Ok(())
+        Ok(self.write(None).await?)
     }
 
     /// Ends the pipeline's own hanging transaction, if it has one. This fences the producer of the present session.
     async fn abort_hanging_transaction(&self) -> Result<(), KafkaStoreError> {
-        let (kafka, topic, own) = (Arc::clone(&self.kafka), self.topic.name.clone(), self.own.clone());
+        let (kafka, topic, own) = (
+            Arc::clone(&self.kafka),
+            self.topic.name.clone(),
+            self.transactional_id.clone(),
+        );
         run_blocking(move || {
-            let id = own
-                .as_ref()
-                .map_or(&*kafka.transactional_id, |own| &own.transactional_id);
+            let id = own.as_ref().unwrap_or(&kafka.transactional_id);
             writer::PositionWriter::connect_and_fence(&kafka, &topic, id)?.abort_hanging_transaction()
         })
         .await
@@ -230,7 +282,7 @@ impl KafkaStore {
     /// Reads the pipeline's checkpoint document. The topic must exist.
     async fn read_document(&self) -> Result<Option<Document>, KafkaStoreError> {
         let (kafka, topic) = (Arc::clone(&self.kafka), self.topic.name.clone());
-        let key = record::checkpoint_key(&self.checkpoint_owner.pipeline, &self.checkpoint_owner.source);
+        let key = self.checkpoint_owner.record_key();
         let read = run_blocking(move || match read::read_last_committed_value(&kafka, &topic, &key)? {
             Some(value) => record::decode_document(&topic, &key, &value).map(Some),
             None => Ok(None),
@@ -245,9 +297,9 @@ impl CheckpointStore for KafkaStore {
     }
 
     async fn load(&mut self) -> Result<Option<Checkpoint>, CheckpointError> {
-        if let Some(own) = self.own.clone() {
-            let (kafka, topic) = (Arc::clone(&self.kafka), self.topic.clone());
-            run_blocking(move || own.claim_checkpoint(&kafka, &topic)).await?;
+        if let Some(id) = self.transactional_id.clone() {
+            self.ensure_topic(false).await?;
+            self.fence(&id).await?;
         }
         let read = self.read_document().await;
         if let Err(KafkaStoreError::HeldBack { .. }) = read {
@@ -275,34 +327,6 @@ impl CheckpointStore for KafkaStore {
     }
 }
 
-impl StoreProducer {
-    fn claim_checkpoint(&self, kafka: &config::KafkaConfig, topic: &CheckpointTopic) -> Result<(), KafkaStoreError> {
-        let admin = create_admin_client(kafka)?;
-        ensure_checkpoint_topic(&admin, topic).map_err(DeliveryError::from)?;
-        // Closing the client takes a tenth of a second, which would delay each takeover.
-        tokio::task::spawn_blocking(move || drop(admin));
-        let mut writer = self.writer.lock().unwrap_or_else(PoisonError::into_inner);
-        // Drop the producer of the previous session first.
-        *writer = None;
-        *writer = Some(writer::PositionWriter::connect_and_fence(
-            kafka,
-            &topic.name,
-            &self.transactional_id,
-        )?);
-        Ok(())
-    }
-
-    fn save(&self, topic: &str, key: &str, value: Option<&[u8]>) -> Result<(), KafkaStoreError> {
-        match self.writer.lock().unwrap_or_else(PoisonError::into_inner).as_mut() {
-            Some(writer) => writer.save(key, value),
-            None => Err(KafkaStoreError::Fenced {
-                topic: topic.to_owned(),
-                reason: "the checkpoint was not loaded".into(),
-            }),
-        }
-    }
-}
-
 /// Reads the last checkpoint that was written, whether or not it is committed.
 pub(super) async fn read_uncommitted_checkpoint(
     kafka: &config::KafkaConfig,
@@ -310,10 +334,10 @@ pub(super) async fn read_uncommitted_checkpoint(
     checkpoint_owner: &CheckpointOwner,
 ) -> Result<Option<Document>, KafkaStoreError> {
     let (kafka, topic) = (kafka.clone(), topic.name.clone());
-    let key = record::checkpoint_key(&checkpoint_owner.pipeline, &checkpoint_owner.source);
+    let key = checkpoint_owner.record_key();
     run_blocking(move || {
-        let value = read::read_last_value_including_uncommitted(&kafka, &topic, &key)?;
-        value
+        let mut values = read::read_last_values_including_uncommitted(&kafka, &topic, &key, read::has_exact_key)?;
+        (values.remove("").flatten())
             .map(|value| record::decode_document(&topic, &key, &value))
             .transpose()
     })

@@ -9,7 +9,7 @@
 //!
 //! The topic is read backwards in growing windows of offsets, since the checkpoint is near its end.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::ops::Range;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
@@ -19,7 +19,6 @@ use rdkafka::config::ClientConfig;
 use rdkafka::consumer::{BaseConsumer, Consumer, ConsumerContext};
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 use rdkafka::topic_partition_list::{Offset, TopicPartitionList};
-use rdkafka::types::RDKafkaRespErr;
 use tailpost_clients::kafka::connection::client_config;
 use tailpost_clients::kafka::login::TokenRenewingClient;
 use tailpost_clients::kafka::metadata::repeat_until_advertised_broker_answers;
@@ -47,6 +46,9 @@ const GROWTH: i64 = 8;
 /// The most keys that [`read_latest_values`] returns.
 const MAX_KEYS: usize = 10_000;
 
+/// Maps the rest of a key to its last value, which is `None` for a tombstone.
+pub(super) type LastValues = BTreeMap<String, Option<Vec<u8>>>;
+
 /// The value of the last committed record with this key; `None` if there is no such record. This call blocks.
 pub(super) fn read_last_committed_value(
     kafka: &config::KafkaConfig,
@@ -58,24 +60,26 @@ pub(super) fn read_last_committed_value(
     close_consumer(plain);
     let committed = create_consumer(kafka, topic, "read_committed")?;
     let stable = wait_for_stable_offset(kafka, &committed, topic, end);
-    let value = stable.and_then(|()| read_last_in_range(kafka, &committed, topic, key, low..end));
+    let value = stable.and_then(|()| read_last_in_range(kafka, &committed, topic, (key, has_exact_key), low..end));
     close_consumer(committed);
-    value
+    Ok(value?.remove("").flatten())
 }
 
-/// The value of the last record with this key, committed or not; `None` also if the topic is missing. This call blocks.
-pub(super) fn read_last_value_including_uncommitted(
+/// The last values of the keys that begin with `key`, committed or not, until they are `enough`. A missing topic has none.
+/// This call blocks.
+pub(super) fn read_last_values_including_uncommitted(
     kafka: &config::KafkaConfig,
     topic: &str,
     key: &str,
-) -> Result<Option<Vec<u8>>, KafkaStoreError> {
+    enough: impl Fn(&LastValues) -> bool,
+) -> Result<LastValues, KafkaStoreError> {
     let plain = create_consumer(kafka, topic, "read_uncommitted")?;
     let read = || {
         if is_topic_missing(kafka, &plain, topic)? {
-            return Ok(None);
+            return Ok(LastValues::new());
         }
         let (low, end) = query_watermarks(kafka, &plain, topic)?;
-        read_last_in_range(kafka, &plain, topic, key, low..end)
+        read_last_in_range(kafka, &plain, topic, (key, enough), low..end)
     };
     let value = read();
     close_consumer(plain);
@@ -89,8 +93,16 @@ fn is_topic_missing(
 ) -> Result<bool, KafkaStoreError> {
     let metadata = reader.consumer().fetch_metadata(Some(topic), REQUEST_TIMEOUT);
     let metadata = metadata.map_err(|error| to_store_error(kafka, topic, &error))?;
-    let error = metadata.topics().first().and_then(|topic| topic.error());
-    Ok(error == Some(RDKafkaRespErr::RD_KAFKA_RESP_ERR_UNKNOWN_TOPIC_OR_PART))
+    match metadata
+        .topics()
+        .first()
+        .and_then(|topic| topic.error())
+        .map(RDKafkaErrorCode::from)
+    {
+        // The request for the offsets would report a hidden topic as one without a leader.
+        Some(code @ RDKafkaErrorCode::TopicAuthorizationFailed) => Err(store_error_from_code(kafka, topic, code)),
+        code => Ok(code == Some(RDKafkaErrorCode::UnknownTopicOrPartition)),
+    }
 }
 
 /// Passes on the records between these offsets, and returns the topic's end. A missing topic is empty. This call blocks.
@@ -137,34 +149,32 @@ fn close_consumer(reader: CheckpointConsumer) {
     drop(std::thread::Builder::new().spawn(|| drop(reader)));
 }
 
-/// The value of the last record with this key that the reader sees between these offsets.
+/// The last value of each key that begins with `key`, as far as the reader must go back until they are `enough`.
 fn read_last_in_range(
     kafka: &config::KafkaConfig,
     reader: &CheckpointConsumer,
     topic: &str,
-    key: &str,
+    (key, enough): (&str, impl Fn(&LastValues) -> bool),
     Range { start: low, end }: Range<i64>,
-) -> Result<Option<Vec<u8>>, KafkaStoreError> {
-    let (mut upto, mut size) = (end, FIRST_WINDOW);
-    while upto > low {
-        let from = upto.saturating_sub(size).max(low);
-        let mut last = None;
-        OffsetRange { from, upto }.for_each_record(
-            kafka,
-            reader,
-            topic,
-            |PolledRecord { key: found, value, .. }| {
-                if found.as_deref() == Some(key.as_bytes()) {
-                    last = Some(value);
-                }
-            },
-        )?;
-        if let Some(value) = last {
-            return Ok(value);
-        }
-        (upto, size) = (from, size.saturating_mul(GROWTH));
+) -> Result<LastValues, KafkaStoreError> {
+    let (mut upto, mut size, mut values) = (end, FIRST_WINDOW, LastValues::new());
+    while upto > low && !enough(&values) {
+        let (from, mut earlier) = (upto.saturating_sub(size).max(low), LastValues::new());
+        OffsetRange { from, upto }.for_each_record(kafka, reader, topic, |record| {
+            let rest = record.key.as_ref().and_then(|found| found.strip_prefix(key.as_bytes()));
+            if let Some(rest) = rest {
+                earlier.insert(String::from_utf8_lossy(rest).into_owned(), record.value);
+            }
+        })?;
+        earlier.append(&mut values);
+        (upto, size, values) = (from, size.saturating_mul(GROWTH), earlier);
     }
-    Ok(None)
+    Ok(values)
+}
+
+/// Whether the key itself was found.
+pub(super) fn has_exact_key(values: &LastValues) -> bool {
+    values.contains_key("")
 }
 
 /// Logs librdkafka's errors at debug level only. The failing call reports the problem, and the error level is for

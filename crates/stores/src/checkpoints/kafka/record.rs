@@ -1,5 +1,7 @@
 //! Encodes and decodes the records of the checkpoint topic.
 
+use tailpost_config::Pipeline;
+
 use super::KafkaStoreError;
 use crate::checkpoints::document::{Document, DocumentError};
 
@@ -26,8 +28,20 @@ impl PositionRecord {
 }
 
 /// The record key of a pipeline's checkpoints. Keys cannot collide, because a pipeline's name has no slash.
-pub(super) fn checkpoint_key(pipeline: &str, source: &str) -> String {
+pub(in crate::checkpoints) fn checkpoint_key(pipeline: &str, source: &str) -> String {
     format!("{pipeline}/{source}")
+}
+
+/// Whether the rest of a key is empty, or has the form of [`suffix_for`].
+pub(super) fn is_suffix(rest: &str) -> bool {
+    let is_checksum = |digits: &str| digits.len() == 8 && u32::from_str_radix(digits, 16).is_ok();
+    rest.is_empty() || rest.strip_prefix('.').is_some_and(is_checksum)
+}
+
+/// The suffix for a pipeline whose usual key is taken. It is made from the pipeline's topics, so that all instances agree.
+pub fn suffix_for(pipeline: &Pipeline) -> String {
+    let topics = String::from_iter(pipeline.destination_hashes());
+    format!(".{:08x}", crc32fast::hash(topics.as_bytes()))
 }
 
 /// Decodes a checkpoint record's value, and checks that it belongs to this key.
@@ -46,7 +60,7 @@ pub(super) fn decode_document(topic: &str, key: &str, value: &[u8]) -> Result<Do
         },
     })?;
     let found = self::checkpoint_key(&document.pipeline, &document.source);
-    if found == key {
+    if key.strip_prefix(&found).is_some_and(is_suffix) {
         Ok(document)
     } else {
         Err(damaged(format!("it holds the position of `{found}`")))

@@ -4,9 +4,10 @@
 //! that checkpoints stay in order.
 
 use std::sync::atomic::AtomicBool;
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use rdkafka::ClientContext;
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 use rdkafka::producer::{BaseRecord, DeliveryResult, Producer, ProducerContext, ThreadedProducer};
@@ -23,8 +24,8 @@ use tailpost_clients::kafka::transaction::{
 use tailpost_config as config;
 use tailpost_core::report::{Diagnosis, diagnosis};
 
-use super::KafkaStoreError;
 use super::record::PARTITION;
+use super::{CheckpointWriter, KafkaStoreError, run_blocking};
 
 /// Time limit for one attempt to initialise transactions. The caller reports the wait and retries.
 const INIT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -35,6 +36,47 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
 const BEGIN: &str = "begin to save checkpoints";
 const SAVE: &str = "save checkpoint";
+
+/// Runs a [`PositionWriter`] on blocking threads.
+#[derive(Clone)]
+pub(super) struct LibrdkafkaWriter {
+    kafka: Arc<config::KafkaConfig>,
+    topic: Arc<str>,
+    transactional_id: Arc<str>,
+    /// `None` before the fence. Lock it only on blocking threads.
+    connected: Arc<Mutex<Option<PositionWriter>>>,
+}
+
+impl LibrdkafkaWriter {
+    pub(super) fn new(kafka: &Arc<config::KafkaConfig>, topic: &str, transactional_id: &str) -> Self {
+        Self {
+            kafka: Arc::clone(kafka),
+            topic: topic.into(),
+            transactional_id: transactional_id.into(),
+            connected: Arc::default(),
+        }
+    }
+}
+
+impl CheckpointWriter for LibrdkafkaWriter {
+    fn fence(&mut self) -> BoxFuture<'_, Result<(), KafkaStoreError>> {
+        let own = self.clone();
+        Box::pin(run_blocking(move || {
+            let writer = PositionWriter::connect_and_fence(&own.kafka, &own.topic, &own.transactional_id)?;
+            *own.connected.lock().unwrap_or_else(PoisonError::into_inner) = Some(writer);
+            Ok(())
+        }))
+    }
+
+    fn save<'a>(&'a mut self, key: &'a str, value: Option<&'a [u8]>) -> BoxFuture<'a, Result<(), KafkaStoreError>> {
+        let (connected, key, value) = (Arc::clone(&self.connected), key.to_owned(), value.map(<[u8]>::to_vec));
+        Box::pin(run_blocking(move || {
+            let mut writer = connected.lock().unwrap_or_else(PoisonError::into_inner);
+            let writer = writer.as_mut().expect("the store keeps only a writer that has fenced");
+            writer.save(&key, value.as_deref())
+        }))
+    }
+}
 
 /// Writes checkpoints in transactions. All its calls block.
 pub(super) struct PositionWriter {

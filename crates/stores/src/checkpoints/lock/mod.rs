@@ -22,7 +22,7 @@ pub fn request_checkpoint_lock(pipeline: &Pipeline) -> Option<CheckpointLock> {
     match CheckpointLocation::from_pipeline(pipeline) {
         CheckpointLocation::File => return None,
         CheckpointLocation::Topic(kafka, topic) => {
-            let kafka = kafka.clone();
+            let (kafka, name) = (kafka.clone(), name + &pipeline.checkpoint_suffix);
             // Leaving a group can take minutes during a rebalance, and the process's exit waits for Tokio's threads.
             std::thread::spawn(move || {
                 report_failure(&sender, consumer_group::hold(&kafka, &topic, &name, &sender, &stop));
