@@ -33,6 +33,9 @@ helm lint --quiet --strict $chart "${most[@]}"
 helm template shop $chart "${least[@]}" >"$out/least.yaml"
 helm template shop $chart "${most[@]}" >"$out/most.yaml"
 helm template shop $chart "${most[@]}" --set standby=false,group.name=shop >"$out/group.yaml"
+diskless=("${least[@]}" --set persistence.enabled=false)
+helm template shop $chart "${diskless[@]}" --set standby=true >"$out/diskless.yaml"
+helm template shop $chart "${diskless[@]}" --set group.name=shop >"$out/diskless-group.yaml"
 sqlite=("${most[@]}" --set 'pipelines.more.spec.checkpoint.type=kafka,pipelines.more.spec.dead_letter.type=sqlite')
 helm template shop $chart "${sqlite[@]}" >"$out/sqlite.yaml"
 helm template shop $chart "${sqlite[@]}" --set persistence.enabled=true >"$out/spread.yaml"
@@ -65,8 +68,13 @@ refuses() {
   fi
 }
 refuses 'first move its position' "${least[@]}" --set standby=true
-refuses 'keeps its checkpoint in a file' "${least[@]}" --set persistence.enabled=false
-refuses 'keeps its checkpoint in a file' "${least[@]}" --set group.name=shop
+refuses "on the first pod's volume" "${least[@]}" --set group.name=shop
+for value in standby=true group.name=shop persistence.enabled=false; do
+  refuses 'keeps its checkpoint in a file' "${least[@]:0:2}" --set-file pipelines.hooks=pipelines/webhooks-postgres.yaml --set $value
+done
+for spec in '{"sinks":[{"type":"kafka"}],"checkpoint":{"type":"file"}}' '{"sinks":[{"type":"kafka","config":{"required":false}},{"type":"http"}]}'; do
+  refuses 'pipelines.more keeps its checkpoint in a file' "${diskless[@]}" --set-json "pipelines.more.spec=$spec"
+done
 refuses 'are both set' "${most[@]}" --set group.name=shop
 for key in standyb image.tags persistence.enable group.replica rules.selectors podMonitor.label serviceAccount.name; do
   refuses "'${key#*.}' not allowed" "${least[@]}" --set $key=true
@@ -113,13 +121,20 @@ assert {key: value for key, value in least["StatefulSet", ""]["spec"].items() if
     selector: {matchLabels: {app.kubernetes.io/name: tailpost, app.kubernetes.io/instance: shop}}
     volumeClaimTemplates: [{metadata: {name: state}, spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Gi}}}}]
 """)
-warned = [name for name in ("least", "most", "sqlite", "spread", "single") if "# WARNING" in open(f"{sys.argv[1]}/{name}.yaml").read()]
+for name in "diskless", "diskless-group":
+    pods = rendered(name)["StatefulSet", ""]["spec"]
+    assert "volumeClaimTemplates" not in pods and {"name": "state", "emptyDir": {}} in pods["template"]["spec"]["volumes"]
+    # A standby instance answers 503 at /readyz, so a rollout that waits for it would never end.
+    assert pods["template"]["spec"]["containers"][0]["readinessProbe"]["httpGet"]["path"] == "/healthz"
+warned = [name for name in ("least", "most", "diskless", "sqlite", "spread", "single") if "# WARNING" in open(f"{sys.argv[1]}/{name}.yaml").read()]
 assert warned == ["sqlite", "spread"] and all(map(rendered, warned)), warned
 assert most["ConfigMap", "-dashboard"]["data"]["tailpost.json"] == open("deploy/grafana/tailpost.json").read()
 labels = most["StatefulSet", ""]["spec"]["template"]["metadata"]["labels"]
 assert most["PodMonitor", ""]["spec"]["selector"]["matchLabels"].items() <= labels.items()
 print(f"test-chart: {len(least) + len(most) + len(group)} objects are valid")
 PYTHON
+
+python tools/test-chart/claims.py "$out"
 
 # Only the small image is run, so the other one must have the same folders and command.
 diff <(grep -E '^(ENV|VOLUME|CMD|WORKDIR /var)' Dockerfile) <(grep -E '^(ENV|VOLUME|CMD|WORKDIR)' deploy/image/Dockerfile)

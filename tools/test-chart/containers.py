@@ -173,6 +173,9 @@ class Cluster(Platform):
         assert spec["securityContext"]["readOnlyRootFilesystem"]
         variables = {name: value for source in spec["envFrom"] for name, value in self.secrets[source["secretRef"]["name"]].items()}
         variables |= {variable["name"]: variable["value"] for variable in spec["env"]}
+        for volume in pod["volumes"]:
+            if "emptyDir" in volume:
+                shutil.rmtree(self.volume(f"{volume['name']}-{name}"))
         self.deliver_files(index)
         mounts = [(self.volume(f"{one['name']}-{name}"), one["mountPath"], one.get("readOnly")) for one in spec["volumeMounts"]]
         user = pod["securityContext"]["runAsUser"]

@@ -26,9 +26,11 @@ spec:
   source: {type: KIND, config: {dsn: "${DSN}", outbox: {tables: [NAME.outbox]}}}
   processors: [{type: outbox, topic: "NAME.${event_type}", raw_payload: true}]
   sinks: [{type: kafka, config: {id: kafka, brokers: "${KAFKA_BROKERS}", client_conf: {allow.auto.create.topics: "false"}}}]
-  dead_letter: {type: sqlite, config: {path: dead.sqlite}}
   errors: {rejected: halt}
+  refill: false
 """
+LOCAL_STORES = """checkpoint: {type: file}
+  dead_letter: {type: sqlite, config: {path: dead.sqlite}}"""
 
 
 class Shop:
@@ -88,10 +90,10 @@ class Shop:
 
 
 @contextmanager
-def prepared(platform_class, kind, table_options=""):
+def prepared(platform_class, kind, table_options="", stores=""):
     with tempfile.TemporaryDirectory(prefix="tailpost-chart-") as name:
         folder, shop = Path(name), Shop(kind, table_options)
-        (folder / "orders.yaml").write_text(PIPELINE.replace("NAME", shop.name).replace("KIND", kind))
+        (folder / "orders.yaml").write_text(PIPELINE.replace("NAME", shop.name).replace("KIND", kind) + f"  {stores}\n")
         platform = platform_class(folder, Path(sys.argv[1]).resolve(), {"DSN": shop.dsn, "KAFKA_BROKERS": KAFKA["bootstrap.servers"]})
         try:
             yield platform, shop
@@ -104,9 +106,10 @@ def prepared(platform_class, kind, table_options=""):
             shop.close()
 
 
-def follow(cluster, heading):
-    """Returns what the commands print."""
-    return "".join(map(cluster.run, filter(None, re.search(f"(?s)# {heading}\n.*?```sh\n(.*?)```", PAGE)[1].splitlines())))
+def follow(cluster, heading, without=None):
+    """Leaves out the lines that have the text `without`. Returns what the commands print."""
+    lines = re.search(f"(?s)# {heading}\n.*?```sh\n(.*?)```", PAGE)[1].splitlines()
+    return "".join(cluster.run(line) for line in lines if line and not (without and without in line))
 
 
 def wait_for_output(platform, line, pattern):
@@ -178,17 +181,21 @@ def pass_gap(cluster, shop):
     expect_delivery(cluster, shop)
 
 
-def add_standby(cluster, shop):
-    stop, replay, checkpoint, dead_letter = re.findall("`(.*?)`", PAGE.partition("# Add a standby instance")[2])[:4]
+def move_checkpoint(cluster, shop):
+    stop, replay, checkpoint, dead_letter = re.findall("`(.*?)`", PAGE.partition("# Move a checkpoint off the volume")[2])[:4]
     cluster.run(stop)
     cluster.run(replay)
     shop.create_topic("dead")
     stores = f"{checkpoint}\n  {dead_letter.replace('orders', shop.name)}"
     file = cluster.folder / "orders.yaml"
-    file.write_text(re.sub("dead_letter: .*", stores, file.read_text()))
+    file.write_text(file.read_text().replace(LOCAL_STORES, stores))
     shop.write()
-    assert "in Kafka topic" in follow(cluster, "Add a standby instance")
+    assert "in Kafka topic" in follow(cluster, "Move a checkpoint off the volume")
     shop.expect_each_event_once()
+
+
+def add_standby(cluster, shop):
+    follow(cluster, "Add a standby instance")
     statuses = "for n in 0 1; do echo $n $(./shop-tailpost-$n tailpost status); done"
     standby = int(wait_for_output(cluster, statuses, r"(?m)^(\d) .*standing.by")[1])
     cluster.containers[1 - standby].stop()
@@ -227,12 +234,13 @@ with prepared(Cluster, "postgres") as (cluster, shop):
     remove(cluster, shop)
     assert not shop.for_each_slot("slot_name")
 
-with prepared(Cluster, "mysql") as (cluster, shop):
-    follow(cluster, "Run on Kubernetes")
+with prepared(Cluster, "mysql", stores=LOCAL_STORES) as (cluster, shop):
+    follow(cluster, "Run on Kubernetes", without="persistence")
     expect_delivery(cluster, shop)
     group_status = runbook(cluster, shop)
     cluster.start()
     expect_delivery(cluster, shop)
+    move_checkpoint(cluster, shop)
     add_standby(cluster, shop)
     cluster.run(f"deploy --set standby=false,group.name={shop.name},group.replicas=1")
     expect_delivery(cluster, shop)
@@ -245,20 +253,21 @@ with prepared(Cluster, "mysql") as (cluster, shop):
     remove(cluster, shop)
 
 # Only the binlog has these events, so no later look at the rows could make up for a skipped one.
-with prepared(Cluster, "mysql", "ENGINE = BLACKHOLE") as (cluster, shop):
-    follow(cluster, "Run on Kubernetes")
+with prepared(Cluster, "mysql", "ENGINE = BLACKHOLE", LOCAL_STORES) as (cluster, shop):
+    follow(cluster, "Run on Kubernetes", without="persistence")
     expect_delivery(cluster, shop)
+    move_checkpoint(cluster, shop)
     add_standby(cluster, shop)
     add_volume(cluster, shop)
     remove(cluster, shop)
 
-with prepared(Image, "mysql") as (image, shop):
+with prepared(Image, "mysql", stores=LOCAL_STORES) as (image, shop):
     image.start()
     expect_delivery(image, shop)
     runbook(image, shop)
 
 # An earlier image had no variables, so this command kept its state in ./data.
-with prepared(Image, "mysql") as (image, shop):
+with prepared(Image, "mysql", stores=LOCAL_STORES) as (image, shop):
     image.start(["run", "/etc/tailpost"], variables={})
     expect_delivery(image, shop)
     image.stop()

@@ -26,14 +26,16 @@ listenAddress: "[::]"
 maintenance: false
 
 # With true, a second pod takes over each pipeline that the first loses. Each pipeline then needs a checkpoint that is not a file.
-# If a pipeline has run before, move its position first: see docs/operate/kubernetes.md.
+# With `persistence`, its file must name the store, because a volume may have an earlier checkpoint: see docs/operate/kubernetes.md.
 standby: false
 
 # With a name, Kafka spreads the pipelines over this many pods: see docs/operate/several-machines.md.
-# `standby` must then be false. Each pipeline needs a checkpoint that is not a file.
+# `standby` must then be false. The checkpoints have the same rules as with `standby`.
 group: {name: "", replicas: 3}
 
-# The state directory. Without it, a checkpoint in a file, dead letters in SQLite and an audit log end with the pod.
+# A volume for the state directory. A new release can set `enabled: false` if `tailpost check` says that no pipeline needs a lasting disk.
+# Without the volume, a checkpoint in a file, dead letters in SQLite and an audit log end with the pod.
+# The default is true, so that no upgrade takes the volume from a release that has one.
 # Kubernetes cannot change these values in an existing release: first delete its StatefulSet, which keeps the volumes.
 persistence:
   enabled: true
