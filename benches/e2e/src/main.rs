@@ -19,6 +19,7 @@ mod error;
 mod event;
 mod features;
 mod growth;
+mod handover;
 mod kafka;
 mod kept_rows;
 mod latency;
@@ -93,6 +94,7 @@ fn measure() -> Result<(), BenchError> {
     let events = bench.settings.events(backlogs_postgres::EVENTS);
     if !bench.settings.is_warm
         && !bench.settings.wants_only(&[
+            "handover",
             "queue",
             "feature",
             "busy-key",
@@ -112,7 +114,8 @@ fn measure() -> Result<(), BenchError> {
     }
     report.group(|results| backlogs_mongodb::measure(&bench, results))?;
     report.group(|results| queues::measure(&bench, results, &server))?;
-    report.group(|results| latencies(&bench, results, &server, &mysqls))?;
+    report.group(|results| steady_streams(&bench, results, (&server, &mysqls), "latency", latency::measure))?;
+    report.group(|results| steady_streams(&bench, results, (&server, &mysqls), "handover", handover::measure))?;
     shapes::measure(&bench, &mut report, &server, &mysqls[0])?;
     report.group(|results| kept_rows::measure(&bench, results, &server, &mysqls))?;
     report.group(|results| backlogs_postgres::of_shapes(&bench, results, &server))?;
@@ -167,24 +170,32 @@ fn growing_messages(bench: &Bench, results: &mut Results, server: &Postgres) -> 
     Ok(())
 }
 
-fn latencies(bench: &Bench, results: &mut Results, server: &Postgres, mysqls: &[Mysql]) -> Result<(), BenchError> {
+/// Measures a steady stream of events on each SQL database, in the rows whose names begin with `kind`.
+fn steady_streams(
+    bench: &Bench,
+    results: &mut Results,
+    (server, mysqls): (&Postgres, &[Mysql]),
+    kind: &str,
+    measure: fn(&Bench, &mut Results, latency::Subject<'_>) -> Result<(), BenchError>,
+) -> Result<(), BenchError> {
     let payload = |spacing| Payload { pad: PAD, spacing };
-    if bench.settings.wants("latency-postgres") {
+    let row = format!("{kind}-postgres");
+    if bench.settings.wants(&row) {
         let name = bench.unique_name();
         let mut backlog = server.backlog(&name)?;
         backlog.slot("all")?;
         let slot = backlog.twin("all", "one")?;
         let subject = latency::Subject {
-            row: "latency-postgres",
+            row: &row,
             database: "PostgreSQL",
             pipeline: backlogs_postgres::pipeline(&name, &backlog.dsn(postgres::Way::Tcp), &slot, &name),
             payload: payload(Spacing::Written),
             commit: &mut backlog.committer(PAD)?,
         };
-        latency::measure(bench, results, subject)?;
+        measure(bench, results, subject)?;
     }
     for server in mysqls {
-        let row = format!("latency-{}", server.flavor.name());
+        let row = format!("{kind}-{}", server.flavor.name());
         if bench.settings.wants(&row) {
             let name = bench.unique_name();
             let mut backlog = server.backlog(&name)?;
@@ -195,7 +206,7 @@ fn latencies(bench: &Bench, results: &mut Results, server: &Postgres, mysqls: &[
                 payload: payload(server.flavor.spacing()),
                 commit: &mut backlog.committer(PAD)?,
             };
-            latency::measure(bench, results, subject)?;
+            measure(bench, results, subject)?;
         }
     }
     Ok(())
