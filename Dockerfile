@@ -22,7 +22,7 @@ COPY --from=build /tailpost /usr/local/bin/tailpost
 USER tailpost
 WORKDIR /var/lib/tailpost
 ENV TAILPOST_STATE_DIR=/var/lib/tailpost
-# Checkpoints are here: without a volume they go when the container goes.
+# The state directory. Only some pipelines need it to outlast the container: see docs/operate/containers.md.
 VOLUME /var/lib/tailpost
 EXPOSE 9095
 HEALTHCHECK --interval=10s --timeout=3s --start-period=10s CMD ["tailpost", "status", "--alive"]

@@ -137,11 +137,11 @@ services:
       MONGODB_DSN: mongodb://tailpost:tailpost-pw@mongodb:27017/
       KAFKA_BROKERS: kafka:19092
     ports: ["127.0.0.1:${TAILPOST_PORT:-9095}:9095"]
+    # The checkpoints are in Kafka, so tailpost needs no volume for its state.
     volumes:
       - ./examples/orders-postgres/pipeline.yaml:/etc/tailpost/orders.yaml:ro
       - ./examples/shop-mysql/pipeline.yaml:/etc/tailpost/shop.yaml:ro
       - ./pipelines/outbox-mongodb.yaml:/etc/tailpost/outbox-mongodb.yaml:ro
-      - tailpost:/var/lib/tailpost
     healthcheck:
       # The image's own check passes once the process is alive. An event that is written before the slot exists is not sent.
       test: [CMD, tailpost, status]
@@ -158,4 +158,3 @@ volumes:
   mariadb:
   mongodb:
   kafka:
-  tailpost:

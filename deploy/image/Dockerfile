@@ -5,7 +5,7 @@ ADD rootfs-${TARGETARCH}.tar /
 USER 10001:10001
 WORKDIR /var/lib/tailpost
 ENV TAILPOST_STATE_DIR=/var/lib/tailpost
-# The checkpoints are here. Without a volume, they are lost with the container.
+# The state directory. Only some pipelines need it to outlast the container: see docs/operate/containers.md.
 VOLUME /var/lib/tailpost
 EXPOSE 9095
 HEALTHCHECK --interval=10s --timeout=3s --start-period=10s CMD ["/usr/bin/tailpost", "status", "--alive"]
