@@ -152,7 +152,7 @@ impl OutboxRows {
         };
         let first = self.has_key(row.key).then(|| self.all.rows.iter().find(is_same));
         let floor = self.all.floor;
-        let highest = self.stored.rows.iter().filter_map(|read| read.number).max();
+        let highest = || self.stored.rows.iter().filter_map(|read| read.number).max();
         match (first.flatten(), row.time) {
             (Some(first), None) if first.commit < row.commit && row.number.is_some() => RowAge::LikeCopy,
             (Some(first), _) if first.commit < row.commit => RowAge::Copy,
@@ -164,7 +164,7 @@ impl OutboxRows {
             }
             (_, Some(_)) if row.time <= floor.time && row.number <= floor.number => RowAge::LowerKeyAndTime,
             (_, None) if row.number.is_none() || self.all.rows.is_empty() => RowAge::Unknown,
-            (_, None) if row.number <= floor.number.min(highest) => RowAge::LowerKey,
+            (_, None) if row.number <= floor.number.min(highest()) => RowAge::LowerKey,
             _ => RowAge::New,
         }
     }

@@ -226,19 +226,35 @@ pub(crate) async fn query_highest_value(
     column: &GrowingColumn,
     condition: &str,
 ) -> Result<Option<i64>, SourceError> {
-    let quoted = &table.columns[table.column_index(&column.name, "restore that column")?].quoted;
-    let mut cell = None;
-    let statement = format!("SELECT max({quoted}) FROM {} WHERE {condition}", table.quoted);
-    connection
-        .for_each_row(&statement, &mut |mut cells| cell = cells.pop().flatten())
-        .await?;
-    // A value that cannot be read, such as `infinity`, is higher than all others.
-    let beyond = if column.is_time {
-        jiff::Timestamp::MAX.as_microsecond()
-    } else {
-        i64::MAX
-    };
-    Ok(cell.map(|text| parse_value(column, &CellValue::Text(text)).unwrap_or(beyond)))
+    let [highest] = query_highest_values(connection, table, [column], condition).await?;
+    Ok(highest)
+}
+
+async fn query_highest_values<const N: usize>(
+    connection: &mut TableConnection,
+    table: &TableDescription,
+    columns: [&GrowingColumn; N],
+    condition: &str,
+) -> Result<[Option<i64>; N], SourceError> {
+    let mut selected = Vec::new();
+    for column in columns {
+        let quoted = &table.columns[table.column_index(&column.name, "restore that column")?].quoted;
+        selected.push(format!("max({quoted})"));
+    }
+    let statement = format!("SELECT {} FROM {} WHERE {condition}", selected.join(", "), table.quoted);
+    let mut row = QueryRow::new();
+    connection.for_each_row(&statement, &mut |cells| row = cells).await?;
+    let mut cells = row.into_iter();
+    Ok(columns.map(|column| {
+        // A value that cannot be read, such as `infinity`, is higher than all others.
+        let beyond = if column.is_time {
+            jiff::Timestamp::MAX.as_microsecond()
+        } else {
+            i64::MAX
+        };
+        let cell = cells.next().flatten();
+        cell.map(|text| parse_value(column, &CellValue::Text(text)).unwrap_or(beyond))
+    }))
 }
 
 /// Passes on the described rows that `clauses` select, with only these columns read.
@@ -277,7 +293,10 @@ async fn find_keys(
         let read = Vec::from_iter(columns.key.iter().copied().chain(columns.time.filter(|_| is_rebuilt)));
         let take = |row: RecentRow, _: &_| {
             count += 1;
-            if !is_rebuilt || read_rows.age_of_row(&name, row) != RowAge::LowerKeyAndTime {
+            // The search for a remembered row's age is slow, and its key is matched later.
+            let is_old =
+                || !read_rows.has_key(&name, row.key) && read_rows.age_of_row(&name, row) == RowAge::LowerKeyAndTime;
+            if !(is_rebuilt && is_old()) {
                 keys.push(row.key);
             }
         };
@@ -362,14 +381,17 @@ async fn find_suspects(
     }
     let mut found = FoundRows::default();
     if question.wants_highest {
-        found.highest = query_highest_value(connection, table, column, "TRUE").await?;
+        if let Some(time) = column.time.as_ref().filter(|_| question.known.is_none()) {
+            let quoted = comparable.quoted_column();
+            let is_last = format!("{quoted} = (SELECT max({quoted}) FROM {})", table.quoted);
+            [found.highest, found.last_time] =
+                query_highest_values(connection, table, [column, time], &is_last).await?;
+        } else {
+            found.highest = query_highest_value(connection, table, column, "TRUE").await?;
+        }
         found.knows_highest = true;
     }
     let Some(mut known) = question.known else {
-        if let Some((time, highest)) = column.time.as_ref().zip(found.highest) {
-            let is_last = format!("{} = {}", comparable.quoted_column(), sql_literal(column, highest));
-            found.last_time = query_highest_value(connection, table, time, &is_last).await?;
-        }
         return Ok(Answer::Rows(found));
     };
     if let Some(sent) = question.newest_sent.filter(|_| question.has_evidence) {
