@@ -192,7 +192,7 @@ async fn check_store_choice(pipeline: &mut config::Pipeline, state_dir: &Path) -
         // The server's own finding says whether that is a failure.
         Err(reason) => return vec![Finding::warning("checkpoint", reason)],
     };
-    Vec::from_iter(of_choice.into_iter().chain([describe_need_for_disk(pipeline)]))
+    Vec::from_iter(of_choice.into_iter().chain(describe_need_for_disk(pipeline)))
 }
 
 /// Reads the checkpoint, or else the marks of earlier runs. Returns no beginning if the checkpoint cannot be read.

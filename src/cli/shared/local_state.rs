@@ -51,15 +51,13 @@ pub(in crate::cli) fn list_local_state(pipeline: &Pipeline) -> Vec<LocalState> {
     used.map(|(_, name, in_group)| LocalState { name, in_group }).collect()
 }
 
-/// The line of `tailpost check` that says whether the pipeline can run in a container without a volume.
-pub(in crate::cli) fn describe_need_for_disk(pipeline: &Pipeline) -> Finding {
+/// The lines of `tailpost check` that say whether the pipeline can run in a container without a volume.
+pub(in crate::cli) fn describe_need_for_disk(pipeline: &Pipeline) -> Vec<Finding> {
     let mut names = Vec::from_iter((!pipeline.has_checkpoint_on_server()).then_some("the checkpoint file"));
     names.extend(list_local_state(pipeline).iter().map(|state| state.name));
     if names.is_empty() {
-        return Finding::good("disk", "the pipeline needs no lasting disk");
+        return vec![Finding::good("disk", "the pipeline needs no lasting disk")];
     }
-    Finding::good(
-        "disk",
-        format!("a lasting disk is needed for {}", names.join(", and for ")),
-    )
+    let describe = |name| Finding::good("disk", format!("a lasting disk is needed for {name}"));
+    names.into_iter().map(describe).collect()
 }
