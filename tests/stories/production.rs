@@ -120,7 +120,7 @@ fn the_pipeline_of_the_production_guide_with_a_dead_letter_topic_survives_an_eve
 fn the_documented_steps_to_rename_a_pipeline_cause_no_loss_or_duplicates(db: Db) {
     let bed = Bed::new(db);
     let [rename, _] = code_blocks(PIPELINES, "sh", &bed);
-    let mut relay = bed.relay(ANY_OUTBOX);
+    let mut relay = Relay::new(&bed.name, &bed.fill(ANY_OUTBOX));
     relay.start_ready();
     bed.app().emit(&Event::of("1").key("a"));
     relay.wait_published(1);

@@ -29,7 +29,7 @@ fn check_finds_moving_keys_in_the_topics_of_a_template_or_route_without_a_row() 
     ] {
         let file = pipeline(rule).edit("stdout, config: {", "kafka, config: {brokers: '<brokers>', ");
         bed.relay(&file)
-            .checked(0, &[&topic, "of 30 present keys", "partitioner: consistent_random"]);
+            .checked(1, &[&topic, "of 30 present keys", "partitioner: consistent_random"]);
         let mended = file.edit("id: out", "id: out, client_conf: {partitioner: consistent_random}");
         bed.relay(&mended)
             .checked(0, &["the partitioner fits the keys of 1 topic"]);

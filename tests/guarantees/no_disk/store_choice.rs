@@ -38,7 +38,6 @@ fn assert_runs_with_a_file(bed: &Bed, pipeline: &str, reason: &str) {
         (relay.count_log(FALLS_BACK), relay.checkpoint_file().exists()),
         (0, true)
     );
-    assert_eq!(bed.values(1), ["1"]);
 }
 
 #[test]
@@ -56,6 +55,8 @@ fn a_refused_topic_gives_a_new_pipeline_a_file_and_lets_an_earlier_one_wait() {
             .contains(FALLS_BACK)
     });
     assert_runs_with_a_file(&bed, &pipeline, TOPIC);
+    acl::allow(&broker.brokers(), &bed.events(), "User:ANONYMOUS");
+    assert_eq!(bed.values(1), ["1"]);
 
     let mut relay = container(&earlier, &earlier_pipeline);
     relay.start();
@@ -71,6 +72,7 @@ fn a_lone_broker_without_transactions_gives_a_file() {
     let broker = OwnServer::kafka("transaction.state.log.replication.factor=3 transaction.state.log.min.isr=2");
     let (bed, pipeline) = bed_with(Db::Postgres, &broker);
     assert_runs_with_a_file(&bed, &pipeline, "has no transactions");
+    assert_eq!(bed.values(1), ["1"]);
 }
 
 #[test]

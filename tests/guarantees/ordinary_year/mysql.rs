@@ -32,7 +32,7 @@ scenario!(the_counter_is_restarted: #[ignore] mysql, #[ignore] mariadb; COUNTER;
 scenario!(a_migration_writes_events_into_the_copy_before_the_swap: mysql, #[ignore] mariadb; COUNTER; [
     Sql("CREATE TABLE fresh LIKE outbox; INSERT INTO fresh SELECT * FROM outbox; INSERT INTO fresh (<fields>) VALUES (<values>);
          RENAME TABLE outbox TO gone, fresh TO outbox; DROP TABLE gone"),
-] => HaltUntilRefill);
+] => Refill);
 
 scenario!(partitions_are_reorganised_dropped_and_exchanged: #[ignore] mysql, #[ignore] mariadb;
 Outbox::new("CREATE TABLE outbox (id int AUTO_INCREMENT PRIMARY KEY, <columns>, <created_at>) PARTITION BY RANGE (id)

@@ -42,7 +42,7 @@ impl Run {
         }
         run.take(*last);
         match outcome {
-            Outcome::Undisturbed | Outcome::UnreadyMeanwhile | Outcome::Duplicates => {}
+            Outcome::Undisturbed | Outcome::UnreadyMeanwhile | Outcome::Duplicates | Outcome::Refill => {}
             Outcome::HaltUntilRefill => run.refill_after_halt(),
             Outcome::AlertUntilAccepted => run.accept_gap_after_alert(),
             Outcome::HaltUntilGivenUp => run.give_up_after_halt(),
@@ -225,7 +225,7 @@ impl Run {
     fn assert_topic_has_the_events(&mut self) {
         let allows_duplicates = matches!(
             self.outcome,
-            Outcome::Duplicates | Outcome::HaltUntilRefill | Outcome::HaltUntilGivenUp
+            Outcome::Duplicates | Outcome::Refill | Outcome::HaltUntilRefill | Outcome::HaltUntilGivenUp
         );
         let (mut ids, mut last_of_key) = (BTreeMap::new(), BTreeMap::new());
         for record in self.reader.all() {

@@ -209,7 +209,7 @@ impl Bed {
                 file: 0,
                 offset: confirmed.0,
             }),
-            Self::Mysql(_) | Self::Mongodb(_) => relay.position().map(|saved| saved.log_coordinates()),
+            Self::Mysql(_) | Self::Mongodb(_) => relay.position_in_any_store().map(|saved| saved.log_coordinates()),
         }
     }
 

@@ -211,6 +211,15 @@ impl Relay {
         Some(serde_json::from_value(position).expect("a position"))
     }
 
+    /// Like [`Self::position`], but asks `tailpost position show` if there is no checkpoint file.
+    pub fn position_in_any_store(&self) -> Option<Checkpoint> {
+        self.position().or_else(|| {
+            let shown = self.command(&["position", "show"], &["--json"]).stdout;
+            let position = serde_json::from_str::<Value>(&shown).ok()?["position"].take();
+            serde_json::from_value(position).expect("a position")
+        })
+    }
+
     /// The saved position, which must be from PostgreSQL.
     pub fn saved(&self) -> Option<PostgresPosition> {
         match self.position()? {
@@ -224,7 +233,7 @@ impl Relay {
 
     /// The saved position, which must be from MySQL or MariaDB.
     pub fn saved_mysql(&self) -> Option<MysqlPosition> {
-        match self.position()? {
+        match self.position_in_any_store()? {
             Checkpoint {
                 position: Position::Mysql(position),
                 ..

@@ -65,19 +65,19 @@ scenario!(the_table_is_outside_the_publication_for_a_while: postgres; SERIAL; [
     Comparison,
     Sql("ALTER PUBLICATION <publication> ADD TABLE outbox"),
     Resume,
-] => HaltUntilRefill);
+] => Refill);
 
 scenario!(the_slot_is_dropped: #[ignore] postgres; SERIAL; [
     Stop,
     Admin("SELECT pg_terminate_backend(active_pid, 60000) FROM pg_replication_slots; SELECT pg_drop_replication_slot('<slot>')"),
     Start,
-] => HaltUntilRefill);
+] => Refill);
 
 scenario!(a_refill_beside_an_open_transaction_in_another_database: postgres; SERIAL; [
     Call(begin_a_job_in_another_database),
     Sql("ALTER PUBLICATION <publication> DROP TABLE outbox; <event>; <event>;
          ALTER PUBLICATION <publication> ADD TABLE outbox"),
-] => HaltUntilRefill);
+] => Refill);
 
 scenario!(a_warehouse_tool_comes_and_goes: #[ignore] postgres; UUID; [
     Admin("ALTER TABLE outbox REPLICA IDENTITY FULL; CREATE PUBLICATION warehouse FOR ALL TABLES;

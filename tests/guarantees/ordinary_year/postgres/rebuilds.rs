@@ -59,7 +59,7 @@ scenario!(conversion_to_partitions_with_a_uuid: #[ignore] postgres; UUID; [
 
 scenario!(swap_with_a_serial_id_is_published_later: postgres; SERIAL; [
     migration(&[BEGIN_COPY, KEEP_COUNTER, SWAP, COMMIT_AND_WRITE, PUBLISH]),
-] => HaltUntilRefill);
+] => Refill);
 
 scenario!(swap_with_a_uuid_is_published_later: #[ignore] postgres; UUID; [
     migration(&[BEGIN_COPY, SWAP, COMMIT_AND_WRITE, PUBLISH]),
@@ -78,13 +78,13 @@ scenario!(swap_with_a_composite_key: postgres;
 
 scenario!(swap_with_a_bigint_id_is_published_later: postgres; SERIAL; [
     migration(&[BEGIN_COPY, WIDEN_COUNTER, SWAP, COMMIT_AND_WRITE, PUBLISH]),
-] => HaltUntilRefill);
+] => Refill);
 
 scenario!(swap_with_a_bigint_id_is_published_later_while_tailpost_is_stopped: postgres; SERIAL; [
     Stop,
     migration(&[BEGIN_COPY, WIDEN_COUNTER, SWAP, COMMIT_AND_WRITE, PUBLISH]),
     Start,
-] => HaltUntilRefill);
+] => Refill);
 
 scenario!(created_again_and_published_later: #[ignore] postgres; UUID; [
     Sql("BEGIN; DROP TABLE outbox; CREATE TABLE outbox (id uuid PRIMARY KEY DEFAULT gen_random_uuid(), <columns>, <created_at>);
