@@ -4,6 +4,7 @@
 use std::time::{Duration, Instant};
 
 use rdkafka::consumer::BaseConsumer;
+use rdkafka::error::KafkaError;
 use rdkafka::message::Message;
 use rustix::process::{Signal, kill_process};
 
@@ -44,6 +45,9 @@ impl SteadyStream<'_> {
             self.written += 1;
             let next_write = Instant::now() + WRITE_INTERVAL;
             while let Some(record) = self.consumer.poll(next_write.saturating_duration_since(Instant::now())) {
+                if let Err(KafkaError::PartitionEOF(_)) = record {
+                    continue;
+                }
                 let found = record.tried("read a record")?.payload().and_then(number);
                 if let Some(found) = found.filter(|found| *found >= self.arrived) {
                     longest = longest.max(last_arrival.elapsed());
