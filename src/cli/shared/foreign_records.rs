@@ -4,16 +4,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tailpost_config::{KafkaConfig, Pipeline, PrefixPattern, ProcessorConfig, Template};
+use tailpost_config::{KafkaConfig, Pipeline, PrefixPattern, ProcessorConfig, SinkConfig, Template};
 use tailpost_core::report::Diagnosis;
 use tailpost_read_back::{TopicSample, TopicSampler};
+use tailpost_stores::checkpoints::kafka::in_turn;
 use tailpost_verify::sent_records::{KeyPlacement, build_records, has_own_id_header, list_topics, read_newest_rows};
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
 const SAMPLE_TIMEOUT: Duration = Duration::from_secs(5);
-/// Fewer keys can fit another partitioner by chance.
-const MIN_KEYS: usize = 8;
 
 /// The name of a topic that has records, if no record in the pipeline's topics is the pipeline's own.
 pub(super) async fn find_topic_of_other_producer(pipeline: &Pipeline) -> Option<String> {
@@ -27,7 +26,7 @@ pub(super) async fn describe_moved_keys(pipeline: &Pipeline) -> Option<Diagnosis
     let samples = sample_topics(pipeline, |kafka| !kafka.is_partitioner_stated(), 2).await;
     samples.iter().find_map(|(kafka, topics)| {
         let placement = KeyPlacement::of(topics, []);
-        let is_evidence = placement.keys >= MIN_KEYS && !placement.fitting_partitioners().is_empty();
+        let is_evidence = !placement.fitting_partitioners().is_empty();
         placement.describe_moved_keys(kafka.key_hash()).filter(|_| is_evidence)
     })
 }
@@ -40,9 +39,14 @@ async fn sample_topics(
     min_partitions: usize,
 ) -> Vec<(KafkaConfig, Vec<TopicSample>)> {
     let mut outboxes = pipeline.processors.iter().filter_map(ProcessorConfig::as_outbox);
-    if !outboxes.any(|outbox| outbox.header_names.event_id.is_some()) {
+    let has_id_header = outboxes.any(|outbox| outbox.header_names.event_id.is_some());
+    let Some(first_kafka) = pipeline
+        .sinks()
+        .find_map(SinkConfig::as_kafka)
+        .filter(|_| has_id_header)
+    else {
         return Vec::new();
-    }
+    };
     let singles = Vec::from_iter(pipeline.single_sink_pipelines());
     // Only the rows show the topics of a template without a word, such as `${aggregate_type}`.
     let is_wordless = |pattern: &String| !pattern.contains(char::is_alphanumeric);
@@ -76,12 +80,15 @@ async fn sample_topics(
         let mut records = topics.iter().flat_map(|topic| &topic.records);
         (!records.any(|record| has_own_id_header(single, record))).then(|| (kafka.clone(), topics))
     };
-    let sampling = spawn_blocking(move || singles.iter().filter_map(sample).collect());
-    timeout(SAMPLE_TIMEOUT, sampling)
+    let sampling = async {
+        timeout(
+            SAMPLE_TIMEOUT,
+            spawn_blocking(move || singles.iter().filter_map(sample).collect()),
+        )
         .await
-        .ok()
-        .and_then(Result::ok)
-        .unwrap_or_default()
+    };
+    let sampled = in_turn(&first_kafka.brokers, Box::pin(sampling)).await;
+    sampled.ok().and_then(Result::ok).unwrap_or_default()
 }
 
 /// The file's topic templates and routes as patterns. A pattern without a word, such as `*.*`, also matches the topics

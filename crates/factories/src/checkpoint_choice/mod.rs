@@ -23,7 +23,7 @@ use tailpost_state::StateFileKind;
 use tailpost_state::earlier_runs::TraceReader;
 use tailpost_stores::checkpoints::KafkaStoreError;
 use tailpost_stores::checkpoints::kafka::default_topic::{Namesakes, find_namesakes, try_to_save};
-use tailpost_stores::checkpoints::kafka::suffix_for;
+use tailpost_stores::checkpoints::kafka::{in_turn, suffix_for};
 use tailpost_stores::earlier_runs::StoredTraces;
 use tokio::time::timeout;
 
@@ -71,7 +71,8 @@ pub(crate) async fn choose_store(
     let read = |kind: StateFileKind| StoredTraces::OnDisk.read_checkpoint_file(&kind.path(state_dir, &name));
     let has_file = StateFileKind::Checkpoint.path(state_dir, &name).exists();
     let topic = if has_file {
-        let later = Box::pin(find_later_checkpoint(&kafka, pipeline, read(StateFileKind::Checkpoint))).await;
+        let later = Box::pin(find_later_checkpoint(&kafka, pipeline, read(StateFileKind::Checkpoint)));
+        let later = in_turn(&kafka.brokers, later).await;
         pipeline.checkpoint_suffix = later.clone().unwrap_or_default();
         later.map_or(TopicState::Usable, |_| TopicState::HasCheckpoint)
     } else {
@@ -164,6 +165,19 @@ async fn look_at_topic(kafka: &KafkaConfig, pipeline: &mut Pipeline, is_dry_run:
         }
         ClusterState::Answers { is_whole } => is_whole,
     };
+    in_turn(
+        &kafka.brokers,
+        Box::pin(read_and_try_topic(kafka, pipeline, is_whole, is_dry_run)),
+    )
+    .await
+}
+
+async fn read_and_try_topic(
+    kafka: &KafkaConfig,
+    pipeline: &mut Pipeline,
+    is_whole: bool,
+    is_dry_run: bool,
+) -> TopicState {
     let namesakes = match find_namesakes(kafka, pipeline).await {
         Ok(namesakes) => namesakes,
         // A topic that only fails may have a checkpoint.

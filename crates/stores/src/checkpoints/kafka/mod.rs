@@ -7,6 +7,7 @@
 pub mod default_topic;
 mod read;
 mod record;
+mod turns;
 mod writer;
 
 use std::fmt;
@@ -24,6 +25,7 @@ use tailpost_config::CheckpointTopic;
 use tailpost_core::delivery::{DeliveryError, DeliveryErrorKind};
 use tailpost_core::position::Checkpoint;
 use tailpost_core::report::{Diagnosis, Failure};
+pub use turns::in_turn;
 use writer::LibrdkafkaWriter;
 
 use super::document::{Document, VERSION};
@@ -279,6 +281,18 @@ impl KafkaStore {
         .await
     }
 
+    async fn fence_and_read(&mut self) -> Result<Option<Document>, KafkaStoreError> {
+        if let Some(id) = self.transactional_id.clone() {
+            self.ensure_topic(false).await?;
+            self.fence(&id).await?;
+        }
+        let read = self.read_document().await;
+        if let Err(KafkaStoreError::HeldBack { .. }) = read {
+            self.abort_hanging_transaction().await?;
+        }
+        read
+    }
+
     /// Reads the pipeline's checkpoint document. The topic must exist.
     async fn read_document(&self) -> Result<Option<Document>, KafkaStoreError> {
         let (kafka, topic) = (Arc::clone(&self.kafka), self.topic.name.clone());
@@ -297,15 +311,9 @@ impl CheckpointStore for KafkaStore {
     }
 
     async fn load(&mut self) -> Result<Option<Checkpoint>, CheckpointError> {
-        if let Some(id) = self.transactional_id.clone() {
-            self.ensure_topic(false).await?;
-            self.fence(&id).await?;
-        }
-        let read = self.read_document().await;
-        if let Err(KafkaStoreError::HeldBack { .. }) = read {
-            self.abort_hanging_transaction().await?;
-        }
-        let position = self.gap.record_gap_and_return_position(read?);
+        let kafka = Arc::clone(&self.kafka);
+        let read = in_turn(&kafka.brokers, Box::pin(self.fence_and_read())).await?;
+        let position = self.gap.record_gap_and_return_position(read);
         if self.is_saved && position.is_none() {
             return Err(CheckpointError::from(KafkaStoreError::Vanished {
                 topic: self.topic.name.clone(),
