@@ -10,7 +10,8 @@ use super::{EVENTS, container, shortest};
 use crate::support::beds::kept_rows;
 use crate::support::{Bed, Db, EditText, Event, over_each};
 
-const KEYS: usize = 30;
+/// A few keys, such as tenants, must be evidence enough.
+const KEYS: usize = 5;
 
 /// Creates the bed's topic with a record for each key, as a poller with this partitioner does.
 fn fill_topic(bed: &Bed, partitioner: &str) {

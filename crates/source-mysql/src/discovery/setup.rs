@@ -23,7 +23,7 @@ const DENIED: [u16; 4] = [1044, 1142, 1143, 1227];
 /// The start of the comment on a table that the script has created.
 const OWN_OUTBOX: &str = "From tailpost init, for payloads of ";
 
-const WHY_PROCESS: &str = "PROCESS lets a refill tell which rows a purged binlog had. It also reveals the statements of all \
+const WHY_PROCESS: &str = "With PROCESS, a gap from a purged binlog heals by itself. It also reveals the statements of all \
                            sessions, with their values.";
 
 const PRINT_WRONG_SETTINGS: &str = "SELECT 'add log_bin, binlog_format = ROW and binlog_row_image = FULL, in your \
