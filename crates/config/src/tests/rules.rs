@@ -86,7 +86,7 @@ fn a_minimal_file_gets_the_expected_defaults() {
     );
     assert!(pipeline.dead_letter.is_none());
     assert!(pipeline.is_checkpoint_default && matches!(pipeline.checkpoint, CheckpointConfig::Kafka(_)));
-    assert_eq!(pipeline.transactional_id(), None);
+    assert_eq!(pipeline.transactional_id(), Some("tailpost-a"));
     assert_eq!(
         pipeline.delivery,
         DeliveryConfig {
