@@ -67,7 +67,8 @@ impl Offline {
     fn write(&self, name: &str, source: &str) {
         let text = format!(
             "apiVersion: tailpost/v1\nkind: Pipeline\nmetadata: {{name: {name}}}\nspec:\n  source: {source}\n  \
-             processors: [{{type: outbox}}]\n  sinks: [{{type: kafka, config: {{id: k, brokers: '127.0.0.1:1'}}}}]\n"
+             processors: [{{type: outbox}}]\n  sinks: [{{type: kafka, config: {{id: k, brokers: '127.0.0.1:1'}}}}]\n  \
+             checkpoint: {{type: file}}\n"
         );
         fs::write(self.file(), text).unwrap();
     }

@@ -9,7 +9,7 @@ use tailpost_core::report::finding::FindingLevel;
 use tailpost_factories::sources::{SourceConnection, StoreLock, predict_start};
 use tailpost_facts::{PipelineHandles, SourceHandle};
 use tailpost_source::backfill_plan::BackfillPurpose;
-use tailpost_source::ownership::waiting_rows::{FirstStartJudge, RowsToSend};
+use tailpost_source::ownership::waiting_rows::{FirstStartJudge, RowsToSend, StartPoint};
 use tailpost_source::{
     BatchSender, CheckpointRequest, GivenFlag, PipelineIdentity, RecoveryOverride, StartPositionSource,
 };
@@ -48,14 +48,21 @@ enum Given {
     MissingSlot,
     WaitingRows,
     ForeignRows,
+    MovedKeys,
     Flag(RecoveryFlag),
     /// The checkpoint was saved by a start with this flag.
     UsedFlag(RecoveryFlag),
     RefillToLogEnd,
 }
 
-fn judged(verdict: Result<RowsToSend, SourceError>) -> BoxFuture<'static, Result<RowsToSend, SourceError>> {
-    record("judge");
+type Verdict = Result<RowsToSend, SourceError>;
+
+fn judged(point: &StartPoint, of_keys: Verdict, of_rows: Verdict) -> BoxFuture<'static, Verdict> {
+    let (step, verdict) = match point {
+        StartPoint::Anywhere => ("judge-keys", of_keys),
+        _ => ("judge", of_rows),
+    };
+    record(step);
     Box::pin(std::future::ready(verdict))
 }
 
@@ -78,7 +85,7 @@ impl Start {
                 slot: None,
             },
             store: FakeStore::default(),
-            judge: |_, _| judged(Ok(None)),
+            judge: |_, point| judged(point, Ok(None), Ok(None)),
             flag: flag.map(|flag| GivenFlag { flag, number: None }),
             is_refill: false,
             is_refused: false,
@@ -123,8 +130,9 @@ impl Start {
                         revision: None,
                     });
                 }
-                Given::WaitingRows => start.judge = |_, _| judged(Ok(Some("1 row".to_owned()))),
-                Given::ForeignRows => start.judge = |_, _| judged(Err(refusal("foreign rows"))),
+                Given::WaitingRows => start.judge = |_, point| judged(point, Ok(None), Ok(Some("1 row".to_owned()))),
+                Given::ForeignRows => start.judge = |_, point| judged(point, Ok(None), Err(refusal("foreign rows"))),
+                Given::MovedKeys => start.judge = |_, point| judged(point, Err(refusal("moved keys")), Ok(None)),
                 Given::Flag(flag) => start.flag = Some(GivenFlag { flag, number: None }),
                 Given::UsedFlag(flag) => start.store.checkpoint = Some(Self::checkpoint_of_first_run(Some(flag)).await),
                 Given::RefillToLogEnd => start.is_refill = true,
@@ -252,19 +260,24 @@ async fn a_start_takes_its_steps_in_order_and_check_decides_as_run_does() {
     const FOLLOWS_TRACES: &str = "traces prepare inspect open announce read";
     // Each case has the facts, the steps after the load, and the outcome.
     let cases: &[(&[Given], &str, &str)] = &[
-        (&[], "traces prepare inspect open judge announce read", "0"),
+        (&[], "traces judge-keys prepare inspect open judge announce read", "0"),
         (
             &[WaitingRows],
-            "traces prepare inspect open judge announce read-for-rows rows",
+            "traces judge-keys prepare inspect open judge announce read-for-rows rows",
             "0",
         ),
-        (&[ForeignRows], "traces prepare inspect open judge", "foreign rows"),
+        (
+            &[ForeignRows],
+            "traces judge-keys prepare inspect open judge",
+            "foreign rows",
+        ),
         (
             &[MissingSlot],
-            "traces judge prepare inspect open judge announce read",
+            "traces judge-keys judge prepare inspect open judge announce read",
             "0",
         ),
-        (&[MissingSlot, ForeignRows], "traces judge", "foreign rows"),
+        (&[MissingSlot, ForeignRows], "traces judge-keys judge", "foreign rows"),
+        (&[MissingSlot, MovedKeys], "traces judge-keys", "moved keys"),
         (&[Saved], RESUMES, "100"),
         (&[Saved, WaitingRows], RESUMES, "100"),
         (&[Saved, Flag(AcceptGap)], RESUMES, "100"),
@@ -303,7 +316,7 @@ async fn a_start_takes_its_steps_in_order_and_check_decides_as_run_does() {
         if start.flag.is_none() && !start.is_refill {
             let (steps, predicted) = start.check().await;
             assert_eq!(predicted, outcome, "{facts:?}");
-            let only_reads = |step| ["traces", "judge", "inspect"].contains(&step);
+            let only_reads = |step| ["traces", "judge-keys", "judge", "inspect"].contains(&step);
             assert!(steps.split(' ').all(only_reads), "{facts:?}: {steps}");
         }
     }
