@@ -78,6 +78,7 @@ enum Step {
 enum Outcome {
     Undisturbed,
     /// A step cuts the connection, or takes the outbox away for a moment. tailpost may report that, and recovers by itself.
+    /// After a lost lock it continues at the saved checkpoint, so the last events may arrive again, with the same ids.
     UnreadyMeanwhile,
     /// A step inserts delivered rows into the outbox again. They may arrive again, with the same ids.
     Duplicates,

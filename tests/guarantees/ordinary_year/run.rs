@@ -223,10 +223,7 @@ impl Run {
     }
 
     fn assert_topic_has_the_events(&mut self) {
-        let allows_duplicates = matches!(
-            self.outcome,
-            Outcome::Duplicates | Outcome::Refill | Outcome::HaltUntilRefill | Outcome::HaltUntilGivenUp
-        );
+        let allows_duplicates = !matches!(self.outcome, Outcome::Undisturbed | Outcome::AlertUntilAccepted);
         let (mut ids, mut last_of_key) = (BTreeMap::new(), BTreeMap::new());
         for record in self.reader.all() {
             let (number, id) = (number_of(record), record.header("df-event-id").expect("an event id"));
