@@ -48,7 +48,7 @@ pub trait Connections {
         identity: &'a PipelineIdentity,
     ) -> BoxFuture<'a, Result<Vec<EarlierRunTrace>, SourceError>>;
 
-    /// See [`reserve_position`].
+    /// Creates the slot of a new pipeline that still waits for its store.
     fn reserve_position<'a>(
         &'a self,
         identity: &'a PipelineIdentity,

@@ -6,7 +6,7 @@
 //! commits therefore cause no false result.
 //!
 //! After a suspicious [`Moment`], a batch is held back until no missed row can lie before its rows. A counter without holes needs no
-//! query for that. Every two minutes all outboxes are compared without holding anything back. [`verdict`] decides what follows.
+//! query for that. Every two minutes all outboxes are compared without holding anything back. `verdict.rs` decides what follows.
 //!
 //! A stream gives each batch to [`RowComparison::push`], and hands over those that [`RowComparison::pop`] returns.
 
