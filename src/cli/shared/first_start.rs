@@ -16,7 +16,7 @@ use tailpost_readers::scan::has_log_more_events;
 use tailpost_source::contract::DatabaseDiscovery;
 use tailpost_source::discovery::{FoundTable, RowGroup};
 use tailpost_source::ownership::waiting_rows::{
-    FirstStartFacts, RowAge, RowsToSend, SentRows, StartPoint, leaves_rows_undecided,
+    FirstStartFacts, RowAge, RowsToSend, SentRows, StartPoint, leaves_old_log_undecided, leaves_rows_undecided,
 };
 use tailpost_source::{SourceError, SqlDialect};
 use tokio::time::timeout;
@@ -73,7 +73,7 @@ pub(in crate::cli) fn judge_first_start<'a>(
             }
         }
         if matches!(point, StartPoint::OldestLog { .. })
-            && !(pipeline.is_start_stated || pipeline.is_deltaforge_file)
+            && leaves_old_log_undecided(pipeline)
             && facts.decide(point).is_ok()
         {
             facts.topic_with_old_events = Box::pin(find_topic_with_old_events(pipeline)).await?;

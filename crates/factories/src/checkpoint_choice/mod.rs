@@ -203,18 +203,17 @@ async fn read_and_try_topic(
         Err(error) => return describe_failure(&error, is_whole),
     }
     // The request for the lock would create the topic.
-    match if is_dry_run {
-        Ok(false)
-    } else {
-        StoreLock::is_held(pipeline).await
-    } {
+    if is_dry_run {
+        return TopicState::Usable;
+    }
+    match StoreLock::is_held(pipeline).await {
         Ok(_) => TopicState::Usable,
         Err(error) if error.recovery_action() == RecoveryAction::Halt => TopicState::Refuses(error.diagnosis()),
         Err(error) => TopicState::Unknown(error.diagnosis()),
     }
 }
 
-/// A failure that can pass `may_count` once it has lasted.
+/// With `may_count`, a temporary failure that lasts is a reason to use a file. Otherwise the pipeline waits.
 fn describe_failure(error: &KafkaStoreError, may_count: bool) -> TopicState {
     match error.recovery_action() {
         RecoveryAction::Halt => TopicState::Refuses(error.diagnosis()),

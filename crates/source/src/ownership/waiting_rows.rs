@@ -248,6 +248,11 @@ pub fn leaves_rows_undecided(pipeline: &Pipeline) -> bool {
     pipeline.existing_rows.is_none() && pipeline.backfill.is_none() && pipeline.source.selects_outbox_tables()
 }
 
+/// Whether the file says nothing about the events that the log has from before the first start.
+pub fn leaves_old_log_undecided(pipeline: &Pipeline) -> bool {
+    !(pipeline.is_start_stated || pipeline.is_deltaforge_file)
+}
+
 impl PipelineIdentity {
     pub fn with_first_start_judge(self, judge: FirstStartJudge) -> Self {
         Self {
@@ -277,9 +282,7 @@ impl PipelineIdentity {
         let is_due = |pipeline: &&Pipeline| match point {
             StartPoint::LogEnd(_) => pipeline.backfill.is_none(),
             StartPoint::OldestLog { begins: None, .. } if pipeline.is_deltaforge_file => false,
-            StartPoint::OldestLog { .. } => {
-                self.leaves_rows_undecided() || !(pipeline.is_start_stated || pipeline.is_deltaforge_file)
-            }
+            StartPoint::OldestLog { .. } => self.leaves_rows_undecided() || leaves_old_log_undecided(pipeline),
             StartPoint::NewSlot { .. } => self.leaves_rows_undecided(),
             StartPoint::Anywhere => !pipeline.is_deltaforge_file,
         };
