@@ -6,7 +6,7 @@ use tailpost_core::report::{Diagnosis, diagnosis};
 
 pub(in crate::cli) struct LocalState {
     name: &'static str,
-    /// What happens when a group moves the pipeline to another machine.
+    /// The warning for a pipeline in a group, because this state stays behind when the pipeline moves to another machine.
     pub(super) in_group: Diagnosis,
 }
 

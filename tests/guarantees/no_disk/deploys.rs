@@ -61,7 +61,7 @@ over_each!(ten_deploys_and_ten_kills_lose_nothing: #[ignore] postgres, #[ignore]
 fn ten_deploys_and_ten_kills_lose_nothing(db: Db) {
     let bed = Bed::new(db);
     if let Bed::Mysql(mysql) = &bed {
-        // That is BLACKHOLE, if the server has it.
+        // The first engine in the list is BLACKHOLE, if the server has that engine.
         mysql.remake_outbox(mysql.engines()[0]);
     }
     assert_deploys_and_kills_lose_nothing(&bed, 10);

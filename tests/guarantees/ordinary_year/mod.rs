@@ -84,7 +84,8 @@ enum Outcome {
     Duplicates,
     /// The last step takes events from the log. A refill sends them before their key's next event, without a person or an alert.
     Refill,
-    /// The same, but a refill has a risk. tailpost halts before the key's next event, and `--refill` sends them.
+    /// The last step takes events from the log, and an automatic refill would not be safe. tailpost halts before their key's next
+    /// event, and `--refill` sends them.
     HaltUntilRefill,
     /// The last step may have taken events from the log, and no row could show them. Events flow on, but the alert
     /// `not_captured` and the exit code 1 of `run --once` last until `--accept-gap`.

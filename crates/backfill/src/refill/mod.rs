@@ -63,7 +63,7 @@ pub struct DecidedRefill {
     pub before_next_halt: BeforeHalt,
     /// The checkpoint, if the decision holds only as long as no key has two rows.
     checkpoint_for_second_look: Option<Checkpoint>,
-    /// What each outbox shows about deleted rows. It is empty if the pipeline file or an operator has asked for the refill.
+    /// Says for each outbox whether its rows of the gap are complete. The map is empty after `--refill`, or with `refill: true`.
     kept_rows: BTreeMap<Arc<str>, KeptRows>,
 }
 

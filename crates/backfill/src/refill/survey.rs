@@ -37,7 +37,7 @@ pub struct RefillSurvey {
     pub kept_rows: BTreeMap<Arc<str>, KeptRows>,
 }
 
-/// What an outbox shows about the rows that somebody may have deleted.
+/// Says whether an outbox table still has the rows that a refill needs.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct KeptRows {
     /// Whether the outbox still has the last row from before the gap; `None` if it has had no row before the gap.

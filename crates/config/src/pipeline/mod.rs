@@ -105,8 +105,8 @@ pub struct Pipeline {
     pub audit: Option<AuditConfig>,
     pub dispatches: Option<DispatchOutputConfig>,
     pub checkpoint: CheckpointConfig,
-    /// Whether the file leaves the store to tailpost, and has a Kafka sink. `checkpoint` then names the default topic, until a
-    /// command has found the right store (`factories/checkpoint_choice`).
+    /// Whether the file has a Kafka sink, and names no checkpoint store. `checkpoint` then names the default topic at first.
+    /// `factories/checkpoint_choice` changes it to a file if the checkpoint is in a file, or cannot be in Kafka.
     pub is_checkpoint_default: bool,
     /// Tells the checkpoint apart from that of another pipeline with the same name in the default topic. It is usually empty.
     pub checkpoint_suffix: String,

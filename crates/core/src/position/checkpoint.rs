@@ -61,7 +61,6 @@ impl Checkpoint {
         self.horizons()?.last_reached_at(self.log_coordinates())
     }
 
-    /// When the pipeline last began a refill, in microseconds since 1970.
     /// Whether the pipeline that saved `earlier` has provably read further in the same log. It is false if an operator has set
     /// `earlier` by hand.
     pub fn has_overtaken(&self, earlier: &Self) -> bool {
@@ -80,6 +79,7 @@ impl Checkpoint {
         is_same_server && is_same_reader && self.log_coordinates() > earlier.log_coordinates()
     }
 
+    /// When the pipeline last began a refill, in microseconds since 1970.
     pub fn last_refill_us(&self) -> Option<i64> {
         self.reader_identity()?.gaps.refilled_us
     }

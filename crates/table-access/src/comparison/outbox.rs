@@ -454,7 +454,8 @@ impl Outbox {
     }
 
     /// Once the log has brought later rows, looks for the row after a refill's last one. Returns true if that raises an alert.
-    /// That row's transaction may still be open, so only a second round decides, or the `is_last` one.
+    /// A missing row may belong to an open transaction. So the alert waits for a second comparison, unless `is_last` says that
+    /// no further comparison follows.
     pub(super) fn judge_end_of_refill(&mut self, round: &Round, is_last: bool) -> bool {
         let Some(last) = self
             .facts
