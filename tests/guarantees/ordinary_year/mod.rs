@@ -78,8 +78,9 @@ enum Step {
 enum Outcome {
     Undisturbed,
     /// A step cuts the connection, or takes the outbox away for a moment. tailpost may report that, and recovers by itself.
-    /// After a lost lock it continues at the saved checkpoint, so the last events may arrive again, with the same ids.
     UnreadyMeanwhile,
+    /// A step cuts the connection that has the lock. tailpost drops its records in flight, so they may arrive twice.
+    LostLock,
     /// A step inserts delivered rows into the outbox again. They may arrive again, with the same ids.
     Duplicates,
     /// The last step takes events from the log. A refill sends them before their key's next event, without a person or an alert.

@@ -246,7 +246,7 @@ scenario!(privileges_change_and_connections_are_limited: #[ignore] mysql, #[igno
 
 scenario!(idle_connections_are_killed: #[ignore] mysql, #[ignore] mariadb; COUNTER; [
     Call(kill_idle_connections), Comparison, Call(kill_idle_connections), Call(kill_idle_connections),
-] => UnreadyMeanwhile);
+] => LostLock);
 
 fn pt_online_schema_change(change: &str) -> [Step; 4] {
     [

@@ -42,7 +42,11 @@ impl Run {
         }
         run.take(*last);
         match outcome {
-            Outcome::Undisturbed | Outcome::UnreadyMeanwhile | Outcome::Duplicates | Outcome::Refill => {}
+            Outcome::Undisturbed
+            | Outcome::UnreadyMeanwhile
+            | Outcome::LostLock
+            | Outcome::Duplicates
+            | Outcome::Refill => {}
             Outcome::HaltUntilRefill => run.refill_after_halt(),
             Outcome::AlertUntilAccepted => run.accept_gap_after_alert(),
             Outcome::HaltUntilGivenUp => run.give_up_after_halt(),
@@ -223,7 +227,10 @@ impl Run {
     }
 
     fn assert_topic_has_the_events(&mut self) {
-        let allows_duplicates = !matches!(self.outcome, Outcome::Undisturbed | Outcome::AlertUntilAccepted);
+        let allows_duplicates = !matches!(
+            self.outcome,
+            Outcome::Undisturbed | Outcome::UnreadyMeanwhile | Outcome::AlertUntilAccepted
+        );
         let (mut ids, mut last_of_key) = (BTreeMap::new(), BTreeMap::new());
         for record in self.reader.all() {
             let (number, id) = (number_of(record), record.header("df-event-id").expect("an event id"));
