@@ -135,6 +135,20 @@ fn an_outbox_that_deletes_its_rows_still_halts(db: Db) {
 }
 
 #[test]
+fn a_purged_binlog_without_the_privilege_process_halts_and_names_it() {
+    let server = OwnServer::of(Db::Mysql, "");
+    let bed = kept_rows::with_table(Bed::with(Db::Mysql, Some(&server), None));
+    let mut relay = container(&bed, &shortest(&bed, EVENTS));
+    relay.run_once();
+    kept_rows::insert(&mut bed.app(), 0..5);
+    relay.run_once();
+    kept_rows::insert(&mut bed.app(), 5..10);
+    bed.drop_log();
+    relay.start();
+    relay.wait_halted(&["--refill", "GRANT PROCESS ON *.* TO"]);
+}
+
+#[test]
 fn refill_false_halts_at_a_gap_that_could_heal() {
     let stopped = Stopped::new(Db::Postgres, "SELECT 1");
     stopped.lose_log_after("SELECT 1");

@@ -268,6 +268,14 @@ fn offer_refill(
         let flag = identity.flag_for_next_start(flag);
         remedy += &format!(". Only if no row has the missing events, start once with {flag} to go on without them");
     }
+    if let Some(obstacle) = &survey.obstacle_to_horizons {
+        cause += &format!(". Nothing shows which rows were read, because {}", obstacle.cause());
+        remedy.extend(
+            obstacle
+                .remedy()
+                .map(|step| format!(". To let a later gap heal by itself, {step}")),
+        );
+    }
     SourceError::Explained {
         text: Diagnosis::from(cause).with_remedy(remedy),
         may_be_overtaken: error.fault().may_be_overtaken,

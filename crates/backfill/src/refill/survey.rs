@@ -25,6 +25,8 @@ pub struct RefillSurvey {
     pub is_same_history: bool,
     /// Whether `outbox.tables` can match tables that the DSN's user cannot see.
     pub may_miss_tables: bool,
+    /// The reason why the pipeline could not record which rows it had read.
+    pub obstacle_to_horizons: Option<Diagnosis>,
     /// The horizon and the keys with which the log goes on.
     pub next: (Option<Horizon>, HighestKeys),
     /// The end of the log, if the refill sends rows that the log did not bring.

@@ -173,6 +173,9 @@ pub(crate) async fn survey_gap(
         }
         survey.outboxes.push(rows);
     }
+    if survey.outboxes.iter().any(|rows| rows.are_all) {
+        survey.obstacle_to_horizons = connection.find_obstacle_to_horizons().await?;
+    }
     let fresh = connection.wait_for_horizon(highest_keys.clone()).await?;
     survey.next = (fresh.or_else(|| carry_horizon_over(past, &survey.before)), highest_keys);
     connection.close().await;
