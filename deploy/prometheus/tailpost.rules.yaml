@@ -69,6 +69,12 @@ groups:
         annotations:
           summary: "Pipeline {{ $labels.pipeline }} has refilled a gap in the log from the outbox's rows"
           description: "Some events have come again, and those whose rows were deleted before are missing. tailpost's log has the gap's cause."
+      - alert: TailpostTemporaryCheckpoint
+        expr: tailpost_temporary_checkpoint > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "The checkpoint of pipeline {{ $labels.pipeline }} ends with its container"
+          description: "The next container cannot know whether events are missing. tailpost status names the cause and the remedy."
       # The slot of a pipeline that keeps up recovers within 30 s, unless an open transaction holds it.
       - alert: TailpostSlot
         expr: (tailpost_slot_left_bytes < tailpost_slot_limit_bytes / 2 unless (tailpost_source_lag_bytes < tailpost_slot_limit_bytes / 4 and tailpost_up == 1)) or (max_over_time(tailpost_slot_left_bytes[2m]) < tailpost_slot_limit_bytes / 2 and resets(tailpost_retained_bytes[2m]) == 0) or tailpost_slot_left_bytes == 0

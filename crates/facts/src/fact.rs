@@ -79,6 +79,8 @@ pub enum Fact<'a> {
     BusyKey(Option<BusyKey>),
 
     // The stores and the tables.
+    /// The checkpoint is a file that ends with this container, although the pipeline file does not ask for one.
+    TemporaryCheckpoint(Diagnosis),
     Saving,
     Saved,
     /// `counts` is `None` if counting failed. `made_before` is the number of dead letters of this process before the count.

@@ -62,6 +62,8 @@ pub struct PipelineReport {
     pub left_out: Option<Diagnosis>,
     /// Whether such events were skipped before the present connection.
     pub(crate) left_out_earlier: bool,
+    /// Says why the next container will start without a checkpoint.
+    pub(crate) temporary_checkpoint: Option<Diagnosis>,
     /// `None` without a cleanup, and before its first count.
     pub kept_rows: Option<KeptRows>,
     /// `None` without `marks`, and on a standby instance.

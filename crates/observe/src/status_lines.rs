@@ -32,6 +32,7 @@ pub(super) enum LineSubject {
     DeadLetters,
     Skipped,
     LeftOut,
+    TemporaryCheckpoint,
     Marks,
     UnmarkedRows,
     KeptRows,
@@ -73,6 +74,7 @@ impl LineSubject {
             Self::DeadLetters => "dead letters",
             Self::Skipped => "skipped",
             Self::LeftOut => "left out",
+            Self::TemporaryCheckpoint => "checkpoint",
             Self::Marks => "marks",
             Self::UnmarkedRows => "unmarked rows",
             Self::KeptRows => "kept rows",
@@ -170,6 +172,10 @@ pub(super) fn status_detail_lines(pipeline: &PipelineReport) -> Vec<StatusLine> 
     );
     say(LineSubject::Skipped, Some(format_counts_by_reason(&p.events.skipped)));
     say(LineSubject::LeftOut, p.left_out.as_ref().map(Diagnosis::line));
+    say(
+        LineSubject::TemporaryCheckpoint,
+        p.temporary_checkpoint.as_ref().map(Diagnosis::line),
+    );
     say(
         LineSubject::Marks,
         p.marks

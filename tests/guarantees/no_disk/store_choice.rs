@@ -68,11 +68,25 @@ fn a_refused_topic_gives_a_new_pipeline_a_file_and_lets_an_earlier_one_wait() {
 }
 
 #[test]
-fn a_lone_broker_without_transactions_gives_a_file() {
+fn a_lone_broker_without_transactions_gives_a_file_and_an_alert_if_that_file_does_not_last() {
     let broker = OwnServer::kafka("transaction.state.log.replication.factor=3 transaction.state.log.min.isr=2");
     let (bed, pipeline) = bed_with(Db::Postgres, &broker);
     assert_runs_with_a_file(&bed, &pipeline, "has no transactions");
     assert_eq!(bed.values(1), ["1"]);
+
+    let in_memory = tempfile::tempdir_in("/dev/shm").unwrap();
+    let (bed, pipeline) = bed_with(Db::Postgres, &broker);
+    let mut relay = container(&bed, &pipeline);
+    std::os::unix::fs::symlink(in_memory.path(), relay.state_dir()).unwrap();
+    for texts in [
+        ["is in memory", "has no transactions"],
+        ["is in memory", "mount a volume"],
+    ] {
+        relay.start_ready();
+        let alert = relay.wait_alert("temporary_checkpoint");
+        assert!(texts.iter().all(|text| alert.contains(text)), "{alert}");
+        relay.stop();
+    }
 }
 
 #[test]

@@ -20,7 +20,7 @@ use tailpost_facts::{PassingAnswer, PassingAnswers};
 use tailpost_sink_kafka::{ClusterState, look_at_cluster, make_checkpoint_writer};
 use tailpost_source::{PipelineIdentity, SourceError};
 use tailpost_state::StateFileKind;
-use tailpost_state::earlier_runs::TraceReader;
+use tailpost_state::earlier_runs::{TraceReader, why_folder_is_temporary};
 use tailpost_stores::checkpoints::KafkaStoreError;
 use tailpost_stores::checkpoints::kafka::default_topic::{Namesakes, find_namesakes, try_to_save};
 use tailpost_stores::checkpoints::kafka::{in_turn, suffix_for};
@@ -281,6 +281,21 @@ async fn find_exposed_column(pipeline: &Pipeline) -> Result<Option<Diagnosis>, S
 }
 
 impl StoreChoice {
+    /// The text of the alert for a checkpoint file that ends with its container.
+    pub(crate) fn describe_risk_of_temporary_file(&self, state_dir: &Path) -> Option<Diagnosis> {
+        let refusal = match self {
+            Self::ExistingTopic | Self::NewTopic => return None,
+            Self::ExistingFile => Diagnosis::default(),
+            Self::NewFile(reason) => diagnosis!(". Kafka does not take the checkpoint: {reason}"),
+        };
+        let (folder, why) = (state_dir.display(), why_folder_is_temporary(state_dir)?);
+        let risk = diagnosis!(
+            "the checkpoint is a file in `{folder}`, which {why}. The next container starts without it, and cannot know \
+             whether events are missing{refusal}"
+        );
+        Some(risk.with_remedy("mount a volume at that directory"))
+    }
+
     /// Names the store and the reason for it, for the log and for `tailpost check`.
     pub fn describe(&self, pipeline: &Pipeline) -> Diagnosis {
         let mut topic = format!("Kafka topic `{}`", CheckpointTopic::default().name);

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tailpost_config::Pipeline;
 use tailpost_core::report::{Failure, RecoveryAction, log_failure};
-use tailpost_facts::{PassingAnswers, PipelineHandles, SourceHandle, State};
+use tailpost_facts::{Fact, PassingAnswers, PipelineHandles, SourceHandle, State};
 use tailpost_relay::supervisor::PipelineError;
 use tailpost_source::PipelineIdentity;
 use tailpost_source::backfill_plan::BackfillPurpose;
@@ -48,7 +48,7 @@ pub(super) async fn wait_for_store(
         let mut delay = RETRY_DELAY;
         loop {
             let reason = match looked {
-                Ok(choice) => return Ok(announce(choice, pipeline)),
+                Ok(choice) => return Ok(announce(choice, pipeline, &options.state_dir, handles)),
                 Err(NoChoice::Passing(reason)) => reason,
                 Err(NoChoice::Denied(reason)) if !options.once => reason,
                 Err(NoChoice::Denied(text) | NoChoice::Halt(text)) => {
@@ -70,10 +70,14 @@ pub(super) async fn wait_for_store(
     }
 }
 
-fn announce(choice: StoreChoice, pipeline: &Pipeline) -> StoreChoice {
+fn announce(choice: StoreChoice, pipeline: &Pipeline, state_dir: &Path, handles: &PipelineHandles) -> StoreChoice {
     match choice {
         StoreChoice::NewFile(_) => log_failure!(warn, choice.describe(pipeline)),
         _ => tracing::info!("{}", choice.describe(pipeline).cause()),
+    }
+    if let Some(risk) = choice.describe_risk_of_temporary_file(state_dir) {
+        log_failure!(warn, risk);
+        handles.reporter.report(Fact::TemporaryCheckpoint(risk));
     }
     choice
 }

@@ -89,6 +89,8 @@ pub enum AlertKind {
     KeptRows,
     /// The pipeline has refilled a gap in the log within the last day.
     Refilled,
+    /// Kafka does not take the default checkpoint, and its file ends with the container.
+    TemporaryCheckpoint,
     /// PostgreSQL is about to give the slot up, or has done so.
     Slot,
     /// The checkpoint's binlog file has passed half of its expiry.
@@ -113,7 +115,7 @@ pub enum AlertKind {
 }
 
 impl AlertKind {
-    pub const ALL: [Self; 24] = [
+    pub const ALL: [Self; 25] = [
         Self::Unreachable,
         Self::Failed,
         Self::Down,
@@ -124,6 +126,7 @@ impl AlertKind {
         Self::UnmarkedRows,
         Self::KeptRows,
         Self::Refilled,
+        Self::TemporaryCheckpoint,
         Self::Slot,
         Self::Binlog,
         Self::Oplog,
@@ -152,6 +155,7 @@ impl AlertKind {
             Self::UnmarkedRows => "unmarked_rows",
             Self::KeptRows => "kept_rows",
             Self::Refilled => "refilled",
+            Self::TemporaryCheckpoint => "temporary_checkpoint",
             Self::Slot => "slot",
             Self::Binlog => "binlog",
             Self::Oplog => "oplog",
@@ -285,6 +289,9 @@ fn raise_fault_alerts(p: &PipelineReport, now: u64, t: &AlertThresholds, mut ale
     }
     if let Some(text) = p.describe_recent_refill(now) {
         alert(AlertKind::Refilled, text);
+    }
+    if let Some(text) = &p.temporary_checkpoint {
+        alert(AlertKind::TemporaryCheckpoint, text.clone());
     }
     if let Some((kind, text)) = describe_log_at_risk(p) {
         alert(kind, text);

@@ -321,6 +321,12 @@ pub(crate) const METRICS: &[Metric] = &[
         reading: MetricReading::Gauge(|s| Some(bool_as_gauge(!s.not_captured.is_empty()))),
     },
     Metric {
+        name: "temporary_checkpoint",
+        labels: &[],
+        help: "1 if the default checkpoint is a file that ends with the container",
+        reading: MetricReading::Gauge(|s| Some(bool_as_gauge(s.temporary_checkpoint.is_some()))),
+    },
+    Metric {
         name: "left_out_events",
         labels: &[],
         help: "Events skipped because a table or prefix was removed from the pipeline file; 0 once that is confirmed",

@@ -103,6 +103,7 @@ fn remaining_status_lines(view: &PipelineView<'_>) -> Vec<StatusLine> {
         LineSubject::Retrying => false,
         LineSubject::Restarts => pipeline.restarts > 0,
         LineSubject::LeftOut => is_not_shown_above(pipeline.left_out.clone()),
+        LineSubject::TemporaryCheckpoint => is_not_shown_above(pipeline.temporary_checkpoint.clone()),
         LineSubject::UnmarkedRows => is_not_shown_above(pipeline.describe_unmarked_rows()),
         LineSubject::KeptRows => is_not_shown_above(pipeline.describe_rows_kept_by_cleanup()),
         LineSubject::DeadLetters => is_not_shown_above(pipeline.describe_open_dead_letters()),

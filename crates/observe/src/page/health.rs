@@ -91,6 +91,7 @@ impl Health {
                 .describe_rows_kept_by_cleanup()
                 .map(|cause| ("kept rows", cause)),
         );
+        warnings.extend(pipeline.temporary_checkpoint.clone().map(|cause| ("no volume", cause)));
         if pipeline.has_late_events() {
             warnings.push(("late", "an event has waited for more than a minute".into()));
         }

@@ -37,6 +37,7 @@ pub(super) struct PipelineFacts {
     pub(super) is_source_waiting_for_room: bool,
     pub(super) log: LogProgress,
     pub(super) retained_log: Option<(RetainedLog, Instant)>,
+    pub(super) temporary_checkpoint: Option<Diagnosis>,
     pub(super) saved_at: Option<Instant>,
     pub(super) confirmed: Option<(DisplayPosition, Instant)>,
     pub(super) decoding_large_transaction: bool,
@@ -174,6 +175,7 @@ impl PipelineFacts {
             Fact::RetryDelay(wait) => self.measured.retry_delays.observe(wait),
             Fact::RetriedEvents(events) => sink.retried_events = events,
             Fact::BusyKey(key) => sink.busy_key = key,
+            Fact::TemporaryCheckpoint(risk) => self.temporary_checkpoint = Some(risk),
             Fact::Saving => _ = self.log.evidence.unsaved_since.get_or_insert(now),
             Fact::Saved => (self.log.evidence.unsaved_since, self.saved_at) = (None, Some(now)),
             Fact::DeadLettersCounted { counts, made_before } => {

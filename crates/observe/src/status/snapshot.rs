@@ -72,6 +72,7 @@ impl PipelineStatus {
             source: state,
             left_out: handles.left_out(),
             left_out_earlier: facts.left_out_earlier,
+            temporary_checkpoint: facts.temporary_checkpoint.clone(),
             kept_rows: facts.kept_rows.clone(),
             marks: facts.marks.clone(),
             last_refill: saved

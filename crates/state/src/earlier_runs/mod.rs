@@ -10,6 +10,7 @@ use futures_util::future::BoxFuture;
 use tailpost_config::Pipeline;
 use tailpost_core::position::{Checkpoint, ReaderIdentity, RecoveryFlagUsage};
 use tailpost_core::report::Diagnosis;
+pub use temporary_folder::why_folder_is_temporary;
 
 use crate::{OneLineStateFile, StateFileKind};
 
@@ -126,7 +127,7 @@ impl EarlierRunSearch {
 
     /// Why the state directory may not outlast this machine or container; `None` if nothing suggests that.
     pub fn why_state_folder_is_temporary(&self) -> Option<&'static str> {
-        temporary_folder::why_folder_is_temporary(&self.state_dir)
+        why_folder_is_temporary(&self.state_dir)
     }
 
     pub fn has_checkpoint_copy(&self) -> bool {

@@ -5,7 +5,7 @@ use std::path::Path;
 use rustix::fs::{Access, access};
 
 /// Why the directory may not last; `None` if nothing suggests that. The directory need not exist yet.
-pub(super) fn why_folder_is_temporary(folder: &Path) -> Option<&'static str> {
+pub fn why_folder_is_temporary(folder: &Path) -> Option<&'static str> {
     let folder = std::path::absolute(folder).ok()?;
     let existing = folder.ancestors().find_map(|path| path.canonicalize().ok())?;
     if !existing.is_dir() || access(&existing, Access::WRITE_OK).is_err() {
