@@ -46,8 +46,8 @@ fn a_stand_by_empties_the_table(bed: &Bed, pipeline: &str) {
     first.start_ready();
     second.start();
     second.wait_log("standing by");
-    kept_rows::insert(&mut bed.app(), 0..500);
-    first.wait_published(500);
+    kept_rows::insert(&mut bed.app(), 0..2000);
+    first.wait_published(2000);
     first.stop();
     kept_rows::wait_rows(bed, "events", 0);
     assert_eq!(second.published(), 0);
@@ -224,6 +224,6 @@ fn undelivered_rows_are_not_deleted_while_the_nats_account_is_full() {
 #[test]
 #[ignore = "make test-all"]
 fn cleanup_deletes_rows_even_if_its_state_exceeds_the_nats_max_payload() {
-    let (nats, bed) = (Nats::start("max_payload: 3000"), bed(Db::Postgres));
+    let (nats, bed) = (Nats::start("max_payload: 10000"), bed(Db::Postgres));
     a_stand_by_empties_the_table(&bed, &kept_in(&nats, &bed));
 }

@@ -90,7 +90,10 @@ fn a_partition_drop_times_out_on_a_foreign_key_lock_and_succeeds_after_a_restart
     report.run("BEGIN; SELECT count(*) FROM orders");
     let mut relay = kept_rows::relay(&bed, "", DROPPING);
     relay.start_ready();
-    relay.wait_log("lock timeout");
+    relay.wait_log("old partition detached");
+    // The count ends the first round.
+    kept_rows::wait_kept(&relay, 0);
+    assert_eq!(app.text("SELECT to_regclass('p0')::text"), "p0");
     app.run("SET lock_timeout = '30s'; INSERT INTO orders VALUES (1)");
     relay.sigkill();
     report.commit();
