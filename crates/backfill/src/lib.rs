@@ -132,19 +132,26 @@ pub(crate) async fn send_rows_then_log_position(
     }
     let log = backfill.position.log.clone();
     let rows = backfill.position.rows;
-    let mut end = Some(empty_batch(backfill.history.at(match backfill.next.take() {
+    let end = match backfill.next.take() {
         None => log,
         scope => position_from_backfill(&BackfillPosition {
             rows,
             scope,
             ..BackfillPosition::before_first_row(log)
         }),
-    })));
-    Ok(backfill
-        .stream
-        .await_while_discarding_batches(backfill.log.batches.send_batch(&mut end))
-        .await
-        .is_some())
+    };
+    let Backfill {
+        log, stream, history, ..
+    } = backfill;
+    let handing_over = async {
+        log.batches
+            .send_batch(&mut Some(empty_batch(history.at(end.clone()))))
+            .await;
+        // The lock is free until the next connection has it. A standby instance that takes it must not begin the backfill again.
+        let is_saved = |saved: &Option<Checkpoint>| saved.as_ref().is_some_and(|saved| saved.position == end);
+        !log.may_have_stale_checkpoint() || log.confirmed.wait_for(is_saved).await.is_ok()
+    };
+    Ok(stream.await_while_discarding_batches(handing_over).await == Some(true))
 }
 
 pub(crate) fn empty_batch(end: Checkpoint) -> LogBatch {

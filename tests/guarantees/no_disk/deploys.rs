@@ -4,9 +4,10 @@ use super::{EVENTS, container, shortest};
 use crate::support::beds::kept_rows::{self, Writer};
 use crate::support::load::{Load, Plan};
 use crate::support::relay::Relay;
-use crate::support::{Bed, DEADLINE, Db, eventually, heavy, over_each};
+use crate::support::{Bed, DEADLINE, Db, EditText, eventually, heavy, over_each};
 
 const MESSAGES_PER_TURN: u64 = 300;
+const NO_NEW_TOPICS: &str = "id: k1, client_conf: {allow.auto.create.topics: 'false'},";
 
 /// Replaces the active container this many times by a standby instance. `write` adds load just before each change.
 fn replace_containers(bed: &Bed, pipeline: &str, active: &mut Relay, (turns, kills): (u64, bool), write: impl Fn()) {
@@ -55,6 +56,30 @@ fn assert_deploys_and_kills_lose_nothing(bed: &Bed, turns: u64) {
 over_each!(deploys_and_kills_without_a_disk_lose_nothing: postgres, mysql, #[ignore] mariadb, #[ignore] mongodb);
 fn deploys_and_kills_without_a_disk_lose_nothing(db: Db) {
     assert_deploys_and_kills_lose_nothing(&Bed::new(db), 2);
+}
+
+over_each!(a_standby_instance_does_not_repeat_the_backfill_of_a_first_start: postgres, mariadb, #[ignore] mysql);
+fn a_standby_instance_does_not_repeat_the_backfill_of_a_first_start(db: Db) {
+    let bed = kept_rows::bed(db);
+    kept_rows::insert(&mut bed.app(), 0..10);
+    // The backfill waits for this topic until the standby instance is there.
+    let topic = format!("{}.later", bed.events());
+    let pipeline = shortest(&bed, EVENTS)
+        .edit(&format!("'{}'", bed.events()), &topic)
+        .edit("id: k1,", NO_NEW_TOPICS);
+    let pipeline = pipeline.edit("outbox: {", "start: {backfill: true}, outbox: {");
+    let [mut first, mut second] = [(); 2].map(|()| container(&bed, &pipeline));
+    first.start();
+    first.wait_log("backfill started");
+    second.start();
+    second.wait_not_ready("standing by");
+    bed.kafka.create_topic(&topic, 1, &[]);
+    first.wait_log("backfill complete");
+    kept_rows::insert(&mut bed.app(), 10..11);
+    eventually(DEADLINE, "the row of the log", || {
+        first.published() + second.published() == 11
+    });
+    assert_eq!(second.count_log("backfill started") + first.count_log("fenced"), 0);
 }
 
 over_each!(ten_deploys_and_ten_kills_lose_nothing: #[ignore] postgres, #[ignore] mysql, #[ignore] mariadb, #[ignore] mongodb);
