@@ -275,6 +275,12 @@ fn offer_refill(
                 .remedy()
                 .map(|step| format!(". To let a later gap heal by itself, {step}")),
         );
+    } else if risks.is_empty() && identity.pipeline().is_some_and(|pipeline| pipeline.refill.is_none()) {
+        cause += if survey.sends_whole_outbox() {
+            ". It does not begin by itself, because the checkpoint does not show which rows were read"
+        } else {
+            ". It does not begin by itself, because nothing shows that the outbox keeps its rows"
+        };
     }
     SourceError::Explained {
         text: Diagnosis::from(cause).with_remedy(remedy),

@@ -136,8 +136,11 @@ impl RefillSurvey {
     /// Whether a halt would save nothing: the outboxes keep their rows, and the refill need not send them all.
     pub(crate) fn shows_kept_rows(&self) -> bool {
         let mut shown = self.kept_rows.values().filter_map(|kept| kept.has_last_row).peekable();
-        let sends_all_rows = |rows: &RowsToRefill| rows.are_all && rows.count > 0;
-        shown.peek().is_some() && shown.all(|is_kept| is_kept) && !self.outboxes.iter().any(sends_all_rows)
+        shown.peek().is_some() && shown.all(|is_kept| is_kept) && !self.sends_whole_outbox()
+    }
+
+    pub(crate) fn sends_whole_outbox(&self) -> bool {
+        self.outboxes.iter().any(|rows| rows.are_all && rows.count > 0)
     }
 
     /// The reasons why only an operator may begin this refill.

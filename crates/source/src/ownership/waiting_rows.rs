@@ -121,6 +121,9 @@ impl OutboxWithRows {
     }
 }
 
+const LOST_CHECKPOINT: &str =
+    ". Do not skip them if this pipeline has lost its checkpoint, because the newest rows are then unsent";
+
 impl FirstStartFacts {
     /// # Errors
     /// The start is refused until the file decides.
@@ -197,7 +200,9 @@ impl FirstStartFacts {
             remedies: if self.is_deltaforge_file {
                 remedies.with_accept_gap("to go on without them, start once with --accept-gap")
             } else {
-                remedies.with_advice(format!("to skip them, set `existing_rows: skip` in `spec`{position}"))
+                remedies.with_advice(format!(
+                    "to skip them, set `existing_rows: skip` in `spec`{position}{LOST_CHECKPOINT}"
+                ))
             },
         }
     }
