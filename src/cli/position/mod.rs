@@ -24,7 +24,6 @@ use tailpost_core::position::{Checkpoint, Position};
 use tailpost_core::report::Failure;
 use tailpost_factories::sources;
 use tailpost_observe::logs::LogFormat;
-use tailpost_stores::checkpoints::file::FileStore;
 use tailpost_stores::checkpoints::{CheckpointError, CheckpointLocation, Document};
 
 use super::shared::new_file::write_new_file;
@@ -250,7 +249,7 @@ async fn import_checkpoint(stored: &PipelineCheckpoint<'_>, arguments: &ImportAr
         );
     }
     if let Some(path) = leftover
-        .map(FileStore::rename_with_moved_suffix)
+        .map(|file| file.rename_with_moved_suffix())
         .transpose()
         .map_err(CheckpointError::from)?
     {

@@ -68,6 +68,39 @@ fn a_refused_topic_gives_a_new_pipeline_a_file_and_lets_an_earlier_one_wait() {
 }
 
 #[test]
+fn a_file_without_a_volume_moves_to_kafka_in_the_first_deploy_after_the_acls_are_granted() {
+    let broker = OwnServer::kafka(acl::AUTHORIZER);
+    let (bed, pipeline) = bed_with(Db::Mysql, &broker);
+    acl::allow(&broker.brokers(), TOPIC, "User:other");
+    eventually(DEADLINE, "the refusal", || {
+        container(&bed, &pipeline)
+            .command(&["check"], &[])
+            .stdout
+            .contains(FALLS_BACK)
+    });
+    let (in_memory, mut old) = (tempfile::tempdir_in("/dev/shm").unwrap(), container(&bed, &pipeline));
+    std::os::unix::fs::symlink(in_memory.path(), old.state_dir()).unwrap();
+    old.start_ready();
+    assert!(old.wait_alert("temporary_checkpoint").contains("DESCRIBE_CONFIGS"));
+    emit(&bed, "1");
+    old.wait_published(1);
+
+    acl::allow(&broker.brokers(), TOPIC, "User:ANONYMOUS");
+    let mut new = container(&bed, &pipeline);
+    eventually(DEADLINE, "the ACL", || {
+        !new.command(&["check"], &[]).stdout.contains(FALLS_BACK)
+    });
+    new.start();
+    new.wait_not_ready("standing by");
+    old.stop();
+    new.wait_ready();
+    emit(&bed, "2");
+    new.wait_published(1);
+    assert_eq!(bed.values(2), ["1", "2"]);
+    assert!(!old.checkpoint_file().exists() && !new.checkpoint_file().exists());
+}
+
+#[test]
 fn a_lone_broker_without_transactions_gives_a_file_and_an_alert_if_that_file_does_not_last() {
     let broker = OwnServer::kafka("transaction.state.log.replication.factor=3 transaction.state.log.min.isr=2");
     let (bed, pipeline) = bed_with(Db::Postgres, &broker);

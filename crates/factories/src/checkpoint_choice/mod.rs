@@ -2,6 +2,7 @@
 //! the checkpoint. This module gathers the facts, and `decision.rs` has the rules.
 
 mod decision;
+mod move_at_stop;
 
 use std::path::Path;
 use std::time::Duration;
@@ -10,6 +11,7 @@ pub(crate) use decision::NoChoice;
 pub use decision::StoreChoice;
 use decision::{StoreFacts, TopicState};
 use futures_util::future::BoxFuture;
+pub(crate) use move_at_stop::StoreThatMovesAtStop;
 use tailpost_backfill::cursor_cipher::CursorCipher;
 use tailpost_backfill::sample::WantedRows;
 use tailpost_config::pipeline::find_masked_column;
@@ -286,14 +288,14 @@ impl StoreChoice {
         let refusal = match self {
             Self::ExistingTopic | Self::NewTopic => return None,
             Self::ExistingFile => Diagnosis::default(),
-            Self::NewFile(reason) => diagnosis!(". Kafka does not take the checkpoint: {reason}"),
+            Self::NewFile(reason) => diagnosis!(". At the start, Kafka did not take the checkpoint: {reason}"),
         };
         let (folder, why) = (state_dir.display(), why_folder_is_temporary(state_dir)?);
         let risk = diagnosis!(
             "the checkpoint is a file in `{folder}`, which {why}. The next container starts without it, and cannot know \
              whether events are missing{refusal}"
         );
-        Some(risk.with_remedy("mount a volume at that directory"))
+        Some(risk.with_remedy("if Kafka takes the checkpoint when the pipeline stops, it moves there, and this alert ends. Otherwise mount a volume at that directory"))
     }
 
     /// Names the store and the reason for it, for the log and for `tailpost check`.

@@ -101,7 +101,14 @@ pub async fn run_pipeline(
             pipeline_arguments(&file, &options.state_dir)
         )
     });
-    let parts = PipelineParts::new(&pipeline, &handles, file, options.clone(), &mut maintenance);
+    let parts = PipelineParts::new(
+        &pipeline,
+        &handles,
+        file,
+        options.clone(),
+        &mut maintenance,
+        stop.clone(),
+    );
     let needs_store = pipeline.sink.is_exactly_once() && pipeline.dead_letter.is_none();
     let audit_ended = audit.wait_for_writer_exit();
     let mut supervisor = Supervisor::new(parts, pipeline, &handles, stop.clone());

@@ -18,9 +18,11 @@ use tailpost_stores::checkpoints::{AnyCheckpointStore, CheckpointError};
 use tailpost_stores::delivered::{DeliveryNotes, StoreWithNotes};
 use tailpost_stores::earlier_runs::{StoreWithLocalCopy, StoredTraces};
 use tailpost_stores::sequences::{PipelineSequenceNumbers, StoreWithSequences};
+use tokio_util::sync::CancellationToken;
 
 use super::RunOptions;
 use super::upkeep::MaintenanceTasks;
+use crate::checkpoint_choice::StoreThatMovesAtStop;
 use crate::sinks::{AnySink, SinkFactory};
 use crate::sources::SourceFactory;
 
@@ -35,6 +37,7 @@ pub(super) struct PipelineParts {
     notes: Option<Arc<DeliveryNotes>>,
     state_dir: PathBuf,
     read_ahead: ReadAhead,
+    stop: CancellationToken,
 }
 
 impl PipelineParts {
@@ -44,6 +47,7 @@ impl PipelineParts {
         file: PathBuf,
         options: RunOptions,
         maintenance: &mut MaintenanceTasks,
+        stop: CancellationToken,
     ) -> Self {
         let state_dir = options.state_dir;
         let read_ahead = options.read_ahead;
@@ -73,16 +77,18 @@ impl PipelineParts {
             notes: maintenance.notes.clone(),
             state_dir,
             read_ahead,
+            stop,
         }
     }
 }
 
 impl PartsFactory for PipelineParts {
-    type Store = StoreWithSequences<StoreWithNotes<StoreWithLocalCopy<AnyCheckpointStore>>>;
+    type Store = StoreWithSequences<StoreWithNotes<StoreWithLocalCopy<StoreThatMovesAtStop>>>;
     type Sink = AnySink;
 
     fn open_checkpoint_store(&self) -> Result<Self::Store, CheckpointError> {
         let store = AnyCheckpointStore::open(&self.pipeline, &self.state_dir, make_checkpoint_writer)?;
+        let store = StoreThatMovesAtStop::new(store, &self.pipeline, self.state_dir.clone(), self.stop.clone());
         let store = StoreWithLocalCopy::new(store, &self.pipeline, &self.state_dir);
         let store = StoreWithNotes {
             store,

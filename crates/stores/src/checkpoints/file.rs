@@ -150,12 +150,12 @@ impl FileStore {
     ///
     /// # Errors
     /// [`FileStoreError::SetAside`] if the rename fails.
-    pub fn rename_with_moved_suffix(self) -> Result<PathBuf, FileStoreError> {
+    pub fn rename_with_moved_suffix(&self) -> Result<PathBuf, FileStoreError> {
         let to = StateFileKind::MovedCheckpoint.path(&self.folder, &self.checkpoint_owner.pipeline);
         match atomic_file::rename_durably(&self.path, &to) {
             Ok(()) => Ok(to),
             Err(source) => Err(FileStoreError::SetAside {
-                path: self.path,
+                path: self.path.clone(),
                 to,
                 source,
             }),

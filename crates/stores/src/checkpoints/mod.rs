@@ -238,6 +238,30 @@ impl AnyCheckpointStore {
         Ok(store)
     }
 
+    /// Moves the checkpoint from this file to the topic that `in_kafka` names. Returns false if there is no checkpoint to
+    /// move, or if the topic has one already.
+    ///
+    /// # Errors
+    /// One of the two stores fails. The file then stays.
+    pub async fn move_to_kafka(
+        &mut self,
+        in_kafka: &Pipeline,
+        state_dir: &Path,
+        make_writer: WriterFactory,
+    ) -> Result<bool, CheckpointError> {
+        let target = CheckpointLocation::from_pipeline(in_kafka).open(in_kafka, state_dir, WrittenBy::Own)?;
+        let (Self::File(file), Self::Kafka(mut topic)) = (self, target) else {
+            return Ok(false);
+        };
+        topic.use_writers_of(make_writer);
+        let (Some(checkpoint), None) = (file.load().await?, topic.load().await?) else {
+            return Ok(false);
+        };
+        topic.save(&checkpoint).await?;
+        file.rename_with_moved_suffix()?;
+        Ok(true)
+    }
+
     /// Saves a position that an operator set by hand, accepting that earlier events may be missing. The instance that
     /// resumes from this position reports the gap.
     ///

@@ -96,6 +96,7 @@ impl<S: CheckpointStore> CheckpointStore for StoreWithLocalCopy<S> {
         if let Some(position) = self.latest.take() {
             self.write_local_copy(position, true).await;
         }
+        self.store.flush().await;
     }
 
     fn take_gap_accepted_flag(&mut self) -> bool {

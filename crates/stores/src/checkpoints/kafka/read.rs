@@ -346,8 +346,11 @@ fn store_error_from_code(kafka: &config::KafkaConfig, topic: &str, code: RDKafka
             topic: topic.to_owned(),
         },
         Code::TopicAuthorizationFailed => KafkaStoreError::Refused {
-            text: diagnosis!("cannot read checkpoint topic `{topic}`: {code}")
-                .with_remedy("allow the user to read it (ACL READ)"),
+            text: diagnosis!("cannot read checkpoint topic `{topic}`: {code}").with_remedy(format!(
+                "allow the user to read it (ACL READ). The checkpoint also needs WRITE and DESCRIBE_CONFIGS on that \
+                     topic, CREATE if it is missing, and WRITE on the transactional ids that begin with `{}`",
+                kafka.transactional_id
+            )),
         },
         code => match advice_for_rejection(
             code,
