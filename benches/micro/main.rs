@@ -146,7 +146,11 @@ fn window(criterion: &mut Criterion) {
             for _ in 0..EVENTS {
                 window.add_sent_record(1000, 0, now, RecordOutcome::Published);
             }
-            window.add_resume_point(Checkpoint::without_history(position.clone()), SkipCounts::default());
+            window.add_resume_point(
+                Checkpoint::without_history(position.clone()),
+                SkipCounts::default(),
+                Default::default(),
+            );
             (first.0..first.0 + EVENTS).for_each(|seq| acks.report_acked(Seq(seq)));
             let mut progress = WatermarkProgress::default();
             window.advance_watermark(&mut progress);

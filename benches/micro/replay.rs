@@ -59,7 +59,8 @@ impl Replay {
                 other => panic!("expected a record, found {other:?}"),
             }
         }
-        self.window.add_resume_point(batch.end, batch.skipped);
+        self.window
+            .add_resume_point(batch.end, batch.skipped, Default::default());
         (first.0..self.window.next_seq().0).for_each(|seq| self.acks.report_acked(Seq(seq)));
         let mut progress = WatermarkProgress::default();
         self.window.advance_watermark(&mut progress);

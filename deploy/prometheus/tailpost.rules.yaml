@@ -69,6 +69,12 @@ groups:
         annotations:
           summary: "Pipeline {{ $labels.pipeline }} has refilled a gap in the log from the outbox's rows"
           description: "Some events have come again, and those whose rows were deleted before are missing. tailpost's log has the gap's cause."
+      - alert: TailpostHeld
+        expr: tailpost_held_events > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "Pipeline {{ $labels.pipeline }} holds {{ $value }} events, because one of their key cannot be sent"
+          description: "The other keys go on, for 12 hours at most. tailpost status names the event, its cause and the remedy."
       - alert: TailpostTemporaryCheckpoint
         expr: tailpost_temporary_checkpoint > 0
         labels: {severity: critical}

@@ -12,6 +12,7 @@ mod exactly_once;
 mod failpoints;
 pub(crate) mod group;
 mod group_files;
+mod holds;
 mod locks;
 mod lost_answer;
 mod memory;

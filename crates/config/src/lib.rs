@@ -53,7 +53,7 @@ pub use pipeline::{
     CheckpointConfig, CheckpointTopic, CleanupConfig, CloudEvents, CloudEventsMode, CommitPolicy, CreateTopics,
     DeadLetterConfig, DeadLetterFile, DeadLetterStorage, DebeziumSchema, DeliveryConfig, DispatchOutputConfig,
     DocumentFormat, EncodingConfig, EncodingInput, Envelope, ErrorPolicies, ErrorPolicy, ExistingRows, FileSinkConfig,
-    FilterConfig, GtidStart, HeaderNames, HostPort, HttpAuth, HttpBodyFormat, HttpMethod, HttpSinkConfig,
+    FilterConfig, GtidStart, HeaderNames, HoldPolicies, HostPort, HttpAuth, HttpBodyFormat, HttpMethod, HttpSinkConfig,
     HttpStatusSet, KafkaConfig, KafkaLogin, KeyEncoding, Mark, MarkValue, MarksConfig, MongodbSourceConfig,
     MongodbStart, MysqlSourceConfig, MysqlStart, NatsBucket, NatsConfig, NatsLogin, OauthClient, OnFenced, OnMissing,
     OnNoReader, OnNull, OnUpdate, OrderingConfig, OutboxColumns, OutboxConfig, OversizedDeadLetter, PasswordSource,

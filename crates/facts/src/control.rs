@@ -61,6 +61,8 @@ impl Control {
 pub struct GiveUpRequest {
     /// The event's id or position.
     pub event: String,
+    /// Whether the operator agrees to a dead letter in a file that the pipeline file does not name.
+    pub allows_local_file: bool,
     pub answer: oneshot::Sender<Result<WaitingEvent, GiveUpRefusal>>,
 }
 
@@ -110,6 +112,11 @@ pub enum GiveUpRefusal {
     #[remedy("set `spec.dead_letter`, reload, and wait until the pipeline is no longer draining")]
     NoDeadLetters,
     #[error(
+        "only a file in the pipeline's state directory can take the dead letter, and it may be the event's only copy"
+    )]
+    #[remedy("if that directory lasts, repeat the command with --yes. Otherwise set `spec.dead_letter`")]
+    OnlyLocalFile,
+    #[error(
         "cannot give up the event: this sink must restart to drop one record, and because the sink is not required, \
          its other records would be lost"
     )]
@@ -128,13 +135,21 @@ impl GiveUpRequests {
     const MAX: usize = 100;
 
     /// Dropping the receiver withdraws the request.
-    pub fn request(&self, event: &str) -> oneshot::Receiver<Result<WaitingEvent, GiveUpRefusal>> {
+    pub fn request(
+        &self,
+        event: &str,
+        allows_local_file: bool,
+    ) -> oneshot::Receiver<Result<WaitingEvent, GiveUpRefusal>> {
         let (answer, answered) = oneshot::channel();
         let mut requests = lock(&self.requests);
         requests.retain(|request| !request.answer.is_closed());
         if requests.len() < Self::MAX {
             let event = event.to_owned();
-            requests.push(GiveUpRequest { event, answer });
+            requests.push(GiveUpRequest {
+                event,
+                allows_local_file,
+                answer,
+            });
         }
         self.any.store(true, Ordering::Release);
         answered

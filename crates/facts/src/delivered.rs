@@ -36,10 +36,13 @@ impl PipelineHandles {
     }
 
     /// The delivered position, if rows may be deleted now: the pipeline streams the log, is not paused, captures all its tables,
-    /// and has no obstacle, and its targets have lost nothing and can lose nothing in a failover.
+    /// and has no obstacle or hold, and its targets have lost nothing and can lose nothing in a failover.
     pub fn position_for_cleanup(&self) -> Option<Checkpoint> {
         let is_well = |sink: &&Arc<SinkHandles>| {
-            sink.obstacles.is_empty() && sink.access.sink_denial().is_none() && !sink.losses.has_loss()
+            sink.obstacles.is_empty()
+                && !sink.hold.is_holding()
+                && sink.access.sink_denial().is_none()
+                && !sink.losses.has_loss()
         };
         let required = || self.sinks.iter().filter(|sink| sink.required);
         let may_delete = self.lifecycle.state() == State::Streaming

@@ -11,8 +11,8 @@ use crate::source::SourceState;
 use crate::trace::dispatch::DispatchQueue;
 use crate::trace::tracer::Tracer;
 use crate::{
-    AccessHistory, Control, Delivered, EventCounts, Fact, GiveUpRequests, Lifecycle, Observer, Obstacles, Refusals,
-    Reporter, RequiredAccess, ResendOverlap, TargetLosses,
+    AccessHistory, Control, Delivered, EventCounts, Fact, GiveUpRequests, HoldState, Lifecycle, Observer, Obstacles,
+    Refusals, Reporter, RequiredAccess, ResendOverlap, TargetLosses,
 };
 
 /// Where a pipeline's facts, spans and notices go. A command that shows none of them takes the default.
@@ -57,6 +57,7 @@ pub struct SinkHandles {
     pub lifecycle: Arc<Lifecycle>,
     pub control: Arc<Control>,
     pub give_ups: GiveUpRequests,
+    pub hold: HoldState,
     pub access: AccessHistory,
     pub obstacles: Obstacles,
     pub overlap: Arc<ResendOverlap>,
@@ -104,6 +105,7 @@ impl PipelineHandles {
                 lifecycle: Arc::clone(&lifecycle),
                 control: Arc::clone(&control),
                 give_ups: GiveUpRequests::default(),
+                hold: HoldState::default(),
                 access: AccessHistory::default(),
                 obstacles: Obstacles::new(reporter(index)),
                 overlap: Arc::clone(&overlap),

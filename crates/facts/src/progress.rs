@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use crate::histogram::Histogram;
 use tailpost_core::acks::Seq;
 use tailpost_core::dead_letter::DeadLetterReason;
-use tailpost_core::position::Checkpoint;
+use tailpost_core::position::{Checkpoint, Tally};
 use tailpost_core::record::outgoing::RecordOutcome;
 use tailpost_core::skip::SkipCounts;
 
@@ -23,7 +23,7 @@ impl SettledCounts {
             RecordOutcome::Published => self.published += 1,
             RecordOutcome::DeadLettered(reason) => *self.dead_lettered.entry(reason).or_default() += 1,
             RecordOutcome::Skipped(reason) => self.skipped.add(reason, 1),
-            RecordOutcome::Position => {}
+            RecordOutcome::Held | RecordOutcome::Position => {}
         }
     }
 
@@ -40,6 +40,14 @@ impl SettledCounts {
     }
 }
 
+/// How much a relay has taken up to some point of its session.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct IntakeCount {
+    /// The number of events, plus the number of times that a held event was tried again.
+    pub steps: u64,
+    pub tally: Tally,
+}
+
 /// Everything that the watermark has passed since it was last advanced.
 #[derive(Debug, Default)]
 pub struct WatermarkProgress {
@@ -48,6 +56,8 @@ pub struct WatermarkProgress {
     pub arrived: u64,
     /// Position of the last boundary that the watermark reached.
     pub position: Option<Checkpoint>,
+    /// The relay's intake up to `position`.
+    pub intake: IntakeCount,
     pub delivery: Histogram,
     pub end_to_end: Histogram,
     /// The records that `settled` counts have sequence numbers below this one.
@@ -59,7 +69,9 @@ impl WatermarkProgress {
     pub fn merge(&mut self, next: Self) {
         self.settled.merge(next.settled);
         self.arrived += next.arrived;
-        self.position = next.position.or(self.position.take());
+        if next.position.is_some() {
+            (self.position, self.intake) = (next.position, next.intake);
+        }
         self.delivery.merge(&next.delivery);
         self.end_to_end.merge(&next.end_to_end);
         self.counted_before = self.counted_before.max(next.counted_before);

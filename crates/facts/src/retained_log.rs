@@ -94,6 +94,12 @@ impl RetainedLog {
         (left == 0 || Some(left.saturating_mul(2)) < limit).then_some(left)
     }
 
+    /// Whether less than half of the slot's room, or of the time for which the server keeps its log, is left.
+    pub(crate) fn is_half_used(&self) -> bool {
+        let seconds = self.binlog_seconds().or(self.oplog_seconds());
+        self.low_slot_bytes().is_some() || seconds.is_some_and(|(left, window)| left < window / 2)
+    }
+
     /// Adds the time since the `earlier` observation to `low_seconds`, unless the slot has recovered.
     pub fn continue_from(&mut self, earlier: &Self, elapsed: Duration) {
         let has_stayed_low = self

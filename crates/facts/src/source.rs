@@ -168,6 +168,9 @@ impl SourceHandle {
 
     pub fn set_retained_log(&self, kept: RetainedLog) {
         *lock(&self.0.source.retained_log_seen_at) = Some(Instant::now());
+        for sink in &self.0.sinks {
+            sink.hold.set_log_half_used(kept.is_half_used());
+        }
         self.report(Fact::RetainedLog(kept));
     }
 

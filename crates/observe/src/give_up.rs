@@ -20,6 +20,9 @@ pub struct GiveUp {
     pub event: String,
     /// The sink at which to give the event up; `None` means every sink that the event is waiting for.
     pub sink: Option<String>,
+    /// Whether the dead letter may go into a file that the pipeline file does not name.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub yes: bool,
 }
 
 /// One sink at which the event was given up.
@@ -46,7 +49,7 @@ pub(super) async fn ask_relays_to_give_up_event(
         .iter()
         .filter(|sink| request.sink.as_ref().is_none_or(|id| *id == sink.id));
     let asked: Vec<_> = sinks
-        .map(|sink| (&sink.id, sink.give_ups.request(&request.event)))
+        .map(|sink| (&sink.id, sink.give_ups.request(&request.event, request.yes)))
         .collect();
     if let (true, Some(id)) = (asked.is_empty(), &request.sink) {
         let ids: Vec<&str> = pipeline.sinks.iter().map(|sink| sink.id.as_str()).collect();

@@ -13,7 +13,7 @@ use tailpost_core::skip::SkipReason;
 use tailpost_facts::group_view::GroupView;
 use tailpost_facts::histogram::Histogram;
 use tailpost_facts::{
-    BusyKey, DeadLetterCounts, FailedAttempts, KeptRows, MarkProgress, OutboxSize, PipelinePart, RetainedLog,
+    BusyKey, DeadLetterCounts, FailedAttempts, Hold, KeptRows, MarkProgress, OutboxSize, PipelinePart, RetainedLog,
     SinkRetry, State,
 };
 
@@ -62,6 +62,8 @@ pub struct PipelineReport {
     pub left_out: Option<Diagnosis>,
     /// Whether such events were skipped before the present connection.
     pub(crate) left_out_earlier: bool,
+    /// `None` unless events are held.
+    pub hold: Option<Hold>,
     /// Says why the next container will start without a checkpoint.
     pub(crate) temporary_checkpoint: Option<Diagnosis>,
     /// `None` without a cleanup, and before its first count.
@@ -341,6 +343,9 @@ impl PipelineReport {
             event.key = None;
         }
         for event in self.sinks.iter_mut().flat_map(|sink| &mut sink.retried_events) {
+            event.key = None;
+        }
+        for event in self.hold.iter_mut().flat_map(|hold| &mut hold.blocking) {
             event.key = None;
         }
         for busy in self.sinks.iter_mut().filter_map(|sink| sink.busy_key.as_mut()) {
@@ -672,6 +677,10 @@ pub(super) mod tests {
             pipeline.sinks[0].retried_events = vec![RetriedEvent::default()];
             pipeline.kept_rows = Some(KeptRows { rows: 0, text: None });
             pipeline.marks = Some(MarkProgress::default());
+            pipeline.hold = Some(Hold {
+                blocking: vec![Default::default()],
+                ..Hold::default()
+            });
             pipeline.backfill = Some(BackfillReport { rows: 1, total: None });
         }
         let mut found = BTreeSet::new();

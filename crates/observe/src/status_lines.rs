@@ -7,7 +7,7 @@ use crate::report::OldestEvent;
 use jiff::Timestamp;
 use tailpost_core::report::plural::count_of;
 use tailpost_core::report::{Diagnosis, Failure};
-use tailpost_facts::{DEV_WARNING, PipelinePart, RetainedLog, State};
+use tailpost_facts::{DEV_WARNING, Hold, PipelinePart, RetainedLog, State};
 
 use super::problems::{Problem, ProblemKind};
 use super::report::{BackfillReport, PipelineReport, SinkReport, SinkRetryReport};
@@ -22,6 +22,7 @@ pub(super) enum LineSubject {
     LastError,
     LikelyCause,
     SinkProblem,
+    Held,
     Published,
     DroppedAsRepeats,
     Dropped,
@@ -64,6 +65,7 @@ impl LineSubject {
             Self::LastError => "last error",
             Self::LikelyCause => "likely cause",
             Self::SinkProblem => "problem",
+            Self::Held => "held",
             Self::Published => "published",
             Self::DroppedAsRepeats => "deduplicated",
             Self::Dropped => "dropped",
@@ -148,6 +150,9 @@ pub(super) fn status_detail_lines(pipeline: &PipelineReport) -> Vec<StatusLine> 
         .last_error_at
         .map_or_else(String::new, |at| format_utc_time(at) + ": ");
     of_kind(ProblemKind::LastError).for_each(|line| say(LineSubject::LastError, Some(format!("{error_time}{line}"))));
+    for line in p.hold.iter().flat_map(describe_hold) {
+        say(LineSubject::Held, Some(line));
+    }
     let per_second = p.published_per_second;
     say(
         LineSubject::Published,
@@ -252,6 +257,25 @@ pub(super) fn status_detail_lines(pipeline: &PipelineReport) -> Vec<StatusLine> 
         refill.map(|time| time + "; it could not send rows that were deleted before"),
     );
     facts
+}
+
+/// One line for the whole hold, and one for each event that it names. The reason why the pipeline is not ready has the first
+/// event's cause.
+fn describe_hold(hold: &Hold) -> Vec<String> {
+    let (events, until) = (count_of(hold.events, "events"), format_utc_time(hold.until));
+    let mut lines = vec![format!("{events}, until {until} at most; the other keys go on")];
+    lines.extend(hold.blocking.iter().enumerate().map(|(index, event)| {
+        let named = [("type", &event.event_type), ("key", &event.key)];
+        let named = String::from_iter(
+            named
+                .iter()
+                .filter_map(|(name, text)| Some(format!("{name} {}, ", text.as_ref()?))),
+        );
+        let cause = (index > 0).then(|| format!(": {}", event.cause.line()));
+        let (id, behind) = (&event.id, count_of(event.events_behind, "events"));
+        format!("id {id}, {named}with {behind} behind it{}", cause.unwrap_or_default())
+    }));
+    lines
 }
 
 fn describe_backfill(BackfillReport { rows, total }: BackfillReport) -> String {

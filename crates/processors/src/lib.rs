@@ -295,6 +295,17 @@ impl ProcessorChain {
         self.skip_unless_replay_wants_event(result)
     }
 
+    /// Gives a failed event to the processor that refused it, so that no earlier mask changes it twice.
+    ///
+    /// # Errors
+    /// As [`Self::process`].
+    pub fn process_again(&mut self, failed: ProcessError) -> Result<ProcessOutcome, ProcessError> {
+        match failed.progress.next_processor.and_then(|next| next.checked_sub(1)) {
+            Some(index) => self.run_processors_from_index(index, *failed.change),
+            None => Err(failed),
+        }
+    }
+
     /// The topic that an event will probably get. It ignores filters and masks, and counts nothing.
     pub fn predict_topic(&mut self, event: &ChangeEvent) -> Option<Arc<str>> {
         self.predict_partial_record(event).topic

@@ -6,7 +6,7 @@ use tailpost_config::Pipeline;
 use tailpost_processors::{DeadLetteredEvents, restore_for_replay, was_refused_after_masking};
 use tailpost_stores::dead_letters::ListedDeadLetter;
 use tailpost_stores::dead_letters::access::{DeadLetterAccessError, for_each_open_dead_letter};
-use tailpost_stores::dead_letters::given_up::{has_given_up_events_file, with_given_up_events_store};
+use tailpost_stores::dead_letters::given_up::with_each_given_up_events_store;
 
 /// The events that have an open dead letter for this sink of the pipeline, and that a replay must leave out.
 pub async fn read_dead_lettered_events(
@@ -35,7 +35,7 @@ pub async fn read_dead_lettered_events(
             refused.add(letter.position, letter.event_id, letter.key);
         }
     };
-    let given_up = has_given_up_events_file(pipeline, state_dir).then(|| with_given_up_events_store(pipeline.clone()));
+    let given_up = with_each_given_up_events_store(pipeline, state_dir);
     for pipeline in [pipeline].into_iter().chain(&given_up) {
         for_each_open_dead_letter(pipeline, sink, state_dir, are_events_named_by_id, &mut take).await?;
     }

@@ -33,6 +33,7 @@ pub(crate) fn pipeline_without_side_effects(
         processors: pipeline.processors,
         sink: pipeline.sink,
         errors: pipeline.errors,
+        holds: Default::default(),
         delivery: pipeline.delivery,
         restart: pipeline.restart,
         dead_letter: pipeline

@@ -146,7 +146,7 @@ impl KafkaSink {
             SizeVerdict::TooLarge(error) => return Err(DeferReason::Unfit(error)),
         };
         // A second producer cannot write into the transaction.
-        if is_uncertain && self.transactions.is_none() {
+        if (is_uncertain || self.isolated == Some(seq)) && self.transactions.is_none() {
             return Err(DeferReason::Risk {
                 partition: writer.choose_partition(record),
             });

@@ -57,8 +57,8 @@ use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 pub(crate) use topics::LastSessionTopics;
 use topics::TopicCatalog;
-pub use topics::UnknownTopicPolicy;
 use topics::assumptions::{AssumedLimits, RefusalCounts};
+pub use topics::{DeadLetterTopic, UnknownTopicPolicy};
 
 /// Pause between two checks whether the brokers are back or a missing topic exists.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
@@ -72,7 +72,7 @@ pub struct KafkaSinkParts {
     /// The topic to which each transaction writes its checkpoint; `None` if the sink uses no transactions.
     pub positions: Option<CheckpointDestination>,
     pub unknown_topics: UnknownTopicPolicy,
-    pub dead_letter_topic: Option<String>,
+    pub dead_letter_topic: Option<DeadLetterTopic>,
     /// Whether records may name their partition. A named partition may not exist.
     pub names_partitions: bool,
     /// Names the origin of the records' timestamps, for the log.
@@ -101,6 +101,8 @@ pub struct KafkaSink {
     /// Set when `send` handed a record back that must wait until fewer records than this are in flight.
     awaits_in_flight_below: Option<usize>,
     probe: Option<Box<ProbeSend>>,
+    /// A record that needs a probe, whatever its topic's limits say.
+    isolated: Option<Seq>,
     /// `None` until the first probe.
     probe_producer: Option<SuspectRecordProducer>,
     /// Why the cluster does not let us write.
@@ -165,6 +167,7 @@ impl KafkaSink {
             turn_began_ms: None,
             awaits_in_flight_below: None,
             probe: None,
+            isolated: None,
             probe_producer: None,
             refused: None,
             sizes: RecordSizeChecker::new(&config),
@@ -245,6 +248,10 @@ impl Sink for KafkaSink {
 
     fn prepare_upcoming_topics(&mut self, topics: &mut dyn Iterator<Item = Arc<str>>) {
         self.topics.add_upcoming_topics(topics);
+    }
+
+    fn isolate_record(&mut self, seq: Seq) {
+        self.isolated = Some(seq);
     }
 
     fn as_exactly_once(&mut self) -> Option<&mut dyn ExactlyOnce> {

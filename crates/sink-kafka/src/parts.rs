@@ -9,7 +9,7 @@ use tailpost_stores::checkpoints::CheckpointOwner;
 
 use super::client::transaction_timeout;
 use super::exactly_once::budget::TransactionBudget;
-use crate::{CheckpointDestination, KafkaSinkParts, LastSessionTopics, UnknownTopicPolicy};
+use crate::{CheckpointDestination, DeadLetterTopic, KafkaSinkParts, LastSessionTopics, UnknownTopicPolicy};
 
 /// Builds the settings of a `kafka` sink, which all sessions of the pipeline share.
 pub fn build_kafka_sink_parts(pipeline: &Pipeline, kafka: &config::KafkaConfig) -> KafkaSinkParts {
@@ -25,7 +25,10 @@ pub fn build_kafka_sink_parts(pipeline: &Pipeline, kafka: &config::KafkaConfig) 
             CheckpointConfig::Kafka(_) | CheckpointConfig::File | CheckpointConfig::Shared(_) => None,
         },
         unknown_topics: unknown_topic_policy(pipeline),
-        dead_letter_topic: dead_letter_topic(pipeline).map(str::to_owned),
+        dead_letter_topic: dead_letter_topic(pipeline).map(|name| DeadLetterTopic {
+            name: name.to_owned(),
+            is_always_created: false,
+        }),
         names_partitions: pipeline.processors.iter().any(has_partition_column),
         timestamp_field: describe_timestamp_origin(pipeline),
         batch_limit: Arc::new(AtomicU64::new(u64::MAX)),

@@ -20,7 +20,7 @@ use super::SinkError;
 /// The sink reports everything that it took exactly once to its [`Acks`](tailpost_core::acks::Acks):
 /// - *acknowledged*: the target has it durably. A missing report never counts as an acknowledgement.
 /// - *refused*: the target will never accept this one record. Later records with the same ordering key wait for
-///   [`Sink::release_refused_record`], and all others continue.
+///   [`Sink::release_refused_record`] or [`Sink::hold_refused_record`], and all others continue.
 /// - *failed*: the records in flight may be lost, and the culprit is unknown. The session ends.
 pub trait Sink: Send + 'static {
     /// Takes a record or a dead letter for delivery. Must not block.
@@ -51,6 +51,13 @@ pub trait Sink: Send + 'static {
 
     /// Tells the sink that the refused record `seq` is skipped, or that its dead letter is stored.
     fn release_refused_record(&mut self, _seq: Seq) {}
+
+    /// Tells the sink that the refused record `seq` is held. The sink reports each later record of its ordering key as
+    /// refused too, without sending it.
+    fn hold_refused_record(&mut self, _seq: Seq) {}
+
+    /// Tells the sink that a refusal of the record `seq` has ended a session before, so it should be sent apart from others.
+    fn isolate_record(&mut self, _seq: Seq) {}
 
     /// Stops trying this record and reports it as refused, unless the target accepts it first. Returns false if the
     /// sink cannot take one record back.

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use tailpost_config::Pipeline;
 use tailpost_stores::dead_letters::ListedDeadLetter;
 use tailpost_stores::dead_letters::access::{DeadLetterAccessError, for_each_open_dead_letter};
-use tailpost_stores::dead_letters::given_up::{has_given_up_events_file, with_given_up_events_store};
+use tailpost_stores::dead_letters::given_up::with_each_given_up_events_store;
 
 use tailpost_readers::scan::{ScanOutcome, ScannedEvent};
 
@@ -23,9 +23,8 @@ impl DeadLetterIndex {
     /// `pipeline` is the whole file's.
     pub async fn read(pipeline: &Pipeline, sink: &str, state_dir: &Path) -> Result<Self, DeadLetterAccessError> {
         let mut index = Self::default();
-        let given_up =
-            has_given_up_events_file(pipeline, state_dir).then(|| with_given_up_events_store(pipeline.clone()));
-        let of_given_up = given_up.as_ref().map(|pipeline| (pipeline, "dlq list --given-up"));
+        let given_up = with_each_given_up_events_store(pipeline, state_dir);
+        let of_given_up = given_up.iter().map(|pipeline| (pipeline, "dlq list --given-up"));
         for (pipeline, command) in [(pipeline, "dlq list")].into_iter().chain(of_given_up) {
             for_each_open_dead_letter(pipeline, sink, state_dir, false, &mut |listed| {
                 index.add(listed, command)

@@ -266,6 +266,7 @@ impl ProcessedRows {
             .find(|error| error.policy(&pipeline.errors) == ErrorPolicy::Halt);
         if let Some(error) = halting.or(self.errors.first()) {
             let outcome = match error.policy(&pipeline.errors) {
+                ErrorPolicy::Halt if error.is_held_by(pipeline.holds) => "holds its key",
                 ErrorPolicy::Halt => "halts the pipeline",
                 ErrorPolicy::DeadLetter => "becomes a dead letter",
                 ErrorPolicy::Skip => "is skipped",

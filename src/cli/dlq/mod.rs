@@ -86,7 +86,7 @@ struct DlqStoreArguments {
     /// default is the name in the pipeline file.
     #[arg(long, value_name = "NAME", hide_short_help = true)]
     pipeline: Option<String>,
-    /// Work on the events that `give-up --stopped` has dead-lettered while the pipeline file had no `spec.dead_letter`.
+    /// Work on the events that `give-up` has dead-lettered while the pipeline file had no `spec.dead_letter`.
     /// This is the default until the file has that key.
     #[arg(long, hide_short_help = true)]
     given_up: bool,
@@ -98,6 +98,12 @@ impl DlqStoreArguments {
         let has_file = StateFileKind::GivenUpEvents
             .path(self.chosen.state_dir(), &owner)
             .exists();
+        let is_beside_checkpoint = self.given_up || (pipeline.holds.any() && pipeline.dead_letter.is_none());
+        if let Some(storing) =
+            given_up::with_store_on_checkpoint_server(&pipeline).filter(|_| is_beside_checkpoint && !has_file)
+        {
+            return storing;
+        }
         if self.given_up || (has_file && pipeline.dead_letter.is_none()) {
             return given_up::with_given_up_events_store_of(&owner, pipeline);
         }

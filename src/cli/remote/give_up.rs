@@ -28,9 +28,13 @@ pub(crate) struct GiveUpArguments {
     #[arg(value_name = "EVENT")]
     event: String,
     /// Ask no process: run the stopped pipeline up to the event, and store it as a dead letter. EVENT must be a position.
-    /// Without `spec.dead_letter`, the event goes into a file in the state directory.
+    /// Without `spec.dead_letter`, the event goes beside the checkpoint if the pipeline holds events, and otherwise into a
+    /// file in the state directory.
     #[arg(long)]
     stopped: bool,
+    /// Let a running pipeline keep the dead letter in its state directory, if it has no other store.
+    #[arg(long)]
+    yes: bool,
     /// Print one JSON document instead of text.
     #[arg(long)]
     json: bool,
@@ -40,6 +44,7 @@ pub(crate) fn run(arguments: GiveUpArguments) -> ExitCode {
     let request = GiveUp {
         event: arguments.event.clone(),
         sink: arguments.sink.clone(),
+        yes: arguments.yes,
     };
     if arguments.stopped {
         arguments.give_up_event_in_this_process(request)

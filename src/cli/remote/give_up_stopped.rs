@@ -11,7 +11,7 @@ use tailpost_facts::{Outputs, PipelineHandles, PlannedGiveUp};
 use tailpost_observe::give_up::{GiveUp, GivenUp};
 use tailpost_source::{ReadAhead, RecoveryOverride};
 use tailpost_stores::checkpoints::{CheckpointError, read_saved_position};
-use tailpost_stores::dead_letters::given_up::with_given_up_events_store;
+use tailpost_stores::dead_letters::given_up::{with_given_up_events_store, with_store_for_held_events};
 use tailpost_stores::dead_letters::notifier::create_notices_for_webhook;
 use tailpost_stores::earlier_runs::PipelinePresence;
 use tailpost_stores::leftovers::has_pipeline_used_state_folder;
@@ -63,7 +63,7 @@ pub(super) enum StoppedGiveUpError {
 pub(super) async fn run_pipeline_to_give_up_event(
     file: LoadedPipeline,
     state_dir: &Path,
-    GiveUp { event, sink }: GiveUp,
+    GiveUp { event, sink, .. }: GiveUp,
 ) -> Result<Vec<GivenUp>, StoppedGiveUpError> {
     let is_optional = |id: &String| {
         let mut further = file.pipeline.further_sinks.iter();
@@ -73,8 +73,10 @@ pub(super) async fn run_pipeline_to_give_up_event(
     if let Some(id) = sink.clone().filter(is_optional) {
         return Err(StoppedGiveUpError::OptionalSink(id));
     }
+    let storing = with_store_for_held_events(&file.pipeline);
     let pipeline = match file.pipeline.dead_letter {
         Some(_) => file.pipeline,
+        None if storing.is_some() => file.pipeline,
         // The sink could commit the position before a file has the event.
         None if file.pipeline.sink.is_exactly_once() => return Err(StoppedGiveUpError::NoTransactionalStore),
         None => with_given_up_events_store(file.pipeline),
@@ -85,8 +87,7 @@ pub(super) async fn run_pipeline_to_give_up_event(
     read_saved_position(&pipeline, state_dir)
         .await?
         .ok_or(StoppedGiveUpError::NoCheckpoint)?;
-    let is_local = pipeline
-        .dead_letter
+    let is_local = (storing.as_ref().unwrap_or(&pipeline).dead_letter)
         .as_ref()
         .is_some_and(|config| matches!(config.place, DeadLetterStorage::File(_)));
     if is_local && !has_pipeline_used_state_folder(&pipeline.name, state_dir) {
@@ -113,15 +114,18 @@ pub(super) async fn run_pipeline_to_give_up_event(
         judge_first_start,
         read_ahead: ReadAhead::default(),
     };
-    tokio::select! {
+    let ended = tokio::select! {
         biased; // a finished run has logged its own failure, and a standby instance has written nothing
-        _ = Box::pin(run_pipeline(pipeline, file.path, options, Arc::clone(&handles), stop)) => {}
+        ended = Box::pin(run_pipeline(pipeline, file.path, options, Arc::clone(&handles), stop)) => ended,
         () = wait_until_pipeline_is_standby(&handles) => return Err(StoppedGiveUpError::Running),
-    }
+    };
     if plan.lock_position_after_event().is_none() {
         return Err(StoppedGiveUpError::NotReached(plan.event.clone()));
     }
-    if !plan.is_position_right_after_event(handles.delivered.saved().as_deref()) {
+    let saved = handles.delivered.saved();
+    // During a hold, the position stays where it is.
+    let is_saved_in_frontier = ended.is_ok() && saved.as_ref().is_some_and(|saved| saved.history.frontier.is_some());
+    if !is_saved_in_frontier && !plan.is_position_right_after_event(saved.as_deref()) {
         return Err(StoppedGiveUpError::NotSaved);
     }
     let sinks = handles.sinks.iter().filter(|sink| {

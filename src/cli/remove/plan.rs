@@ -28,7 +28,7 @@ use tailpost_state::earlier_runs::EarlierRunSearch;
 use tailpost_stores::checkpoints::{CheckpointError, read_saved_position};
 use tailpost_stores::dead_letters::DeadLetterCounter;
 use tailpost_stores::dead_letters::access::delete_all_dead_letters;
-use tailpost_stores::dead_letters::given_up::with_given_up_events_store;
+use tailpost_stores::dead_letters::given_up::with_each_given_up_events_store;
 use tailpost_stores::earlier_runs::{PipelinePresence, StoredTraces};
 use tailpost_stores::leftovers;
 use tailpost_stores::leftovers::StoreRemoval;
@@ -109,11 +109,9 @@ impl<'a> RemovalPlan<'a> {
         plan.plan_removal_of_control_topics();
         // Only a position shows that the data under this name comes from this database.
         plan.plan_dead_letter_removal(pipeline.clone(), "", saved.is_some());
-        plan.plan_dead_letter_removal(
-            with_given_up_events_store(pipeline.clone()),
-            " --given-up",
-            saved.is_some(),
-        );
+        for storing in with_each_given_up_events_store(pipeline, state_dir) {
+            plan.plan_dead_letter_removal(storing, " --given-up", saved.is_some());
+        }
         let mut stored = Vec::new();
         if saved.is_some() {
             stored = leftovers::find_delivered_row_stores(pipeline, state_dir).await?;

@@ -15,6 +15,8 @@ pub(super) fn describe_undelivered_events(handles: &PipelineHandles, was_stopped
         .sum();
     if was_stopped {
         Some(diagnosis!("the run was stopped before the end of the log").with_remedy("run it again"))
+    } else if let Some(hold) = handles.leading().hold.current() {
+        Some(hold.describe())
     } else if dead_letters > 0 {
         let text = diagnosis!("the run has stored {}", count_of(dead_letters, "dead letters"));
         Some(text.with_remedy("`tailpost dlq list` shows the causes, and `tailpost dlq replay` sends the events"))

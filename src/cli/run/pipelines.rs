@@ -346,7 +346,10 @@ impl RunningPipelines {
                 pipeline.is_outdated = true;
                 pipeline.stop.cancel();
             } else if is_asked_for
-                && (pipeline.has_failed || sinks.iter().any(|sink| sink.obstacles.has(Obstacle::SinkFailed)))
+                && (pipeline.has_failed
+                    || sinks
+                        .iter()
+                        .any(|sink| sink.obstacles.has(Obstacle::SinkFailed) || sink.hold.is_holding()))
             {
                 pipeline.stop.cancel();
             }

@@ -224,7 +224,8 @@ over_each!(a_replay_fails_as_incomplete_if_one_of_two_outbox_tables_was_emptied_
 fn a_replay_fails_as_incomplete_if_one_of_two_outbox_tables_was_emptied_or_renamed(db: Db) {
     let bed = kept_rows::bed(db);
     bed.create_like("events2", "events");
-    let mut relay = bed.relay(&kept_rows::pipeline(&bed, kept_rows::FROM_NOW, "").edit("<schema>.events", "'<schema>.events*'"));
+    let mut relay =
+        bed.relay(&kept_rows::pipeline(&bed, kept_rows::FROM_NOW, "").edit("<schema>.events", "'<schema>.events*'"));
     relay.run_once();
     kept_rows::insert(&mut bed.app(), 0..1);
     bed.app().run("INSERT INTO events2 (id, payload) VALUES ('o', '1')");

@@ -8,12 +8,13 @@ use secrecy::SecretString;
 
 use super::connection::http_client::headers_parser;
 use super::shared_stores;
+use super::sinks::ParsedSinks;
 use super::template::non_checkpoint_topic_parser;
 use crate::key::{
     ConfigKey, ConfigValueParser, DAY, DummyValuePattern, HOUR, KeyValue, SECOND, Section, TypeTagKey, TypeTagVariant,
     duration, file_path, keys, keyword_enum, mapping, secret,
 };
-use crate::pipeline::SharedStorage;
+use crate::pipeline::{OrderingConfig, ProcessorConfig, SharedStorage};
 use crate::reader::{ConfigReader, ReadResult};
 use crate::syntax::url::parse_url;
 
@@ -34,6 +35,28 @@ pub enum ErrorPolicy {
     DeadLetter,
     /// Count the event as skipped and continue.
     Skip,
+}
+
+/// The kinds of event that hold their key. A hold is a postponed halt, so their [`ErrorPolicy`] is `Halt`. That policy applies
+/// where a hold is not safe, and in commands that keep no checkpoint.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct HoldPolicies {
+    pub invalid: bool,
+    pub unroutable: bool,
+    pub rejected: bool,
+}
+
+impl HoldPolicies {
+    pub fn any(self) -> bool {
+        self.invalid || self.unroutable || self.rejected
+    }
+}
+
+/// A value of a key in `spec.errors`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum StatedPolicy {
+    Hold,
+    Other(ErrorPolicy),
 }
 
 /// The settings for dead letters (`spec.dead_letter`).
@@ -88,11 +111,11 @@ pub enum UnmaskedDeadLetter {
 keys! {
     pub(super) struct ErrorPolicyKeys {
         /// The policy for an event with a missing or malformed value.
-        invalid: Option<ErrorPolicy> = define_error_policy_key(),
+        invalid: Option<StatedPolicy> = define_error_policy_key(),
         /// The policy for an event that has no valid topic or URL, or that no processor takes.
-        unroutable: Option<ErrorPolicy> = define_error_policy_key(),
+        unroutable: Option<StatedPolicy> = define_error_policy_key(),
         /// The policy for an event that exceeds a limit, or that the target refuses.
-        rejected: Option<ErrorPolicy> = define_error_policy_key(),
+        rejected: Option<StatedPolicy> = define_error_policy_key(),
     }
 }
 
@@ -153,11 +176,12 @@ pub(super) fn error_policies_parser() -> ConfigValueParser<ErrorPolicyKeys> {
     mapping(ErrorPolicyKeys::section())
 }
 
-fn define_error_policy_key() -> ConfigKey<Option<ErrorPolicy>> {
+fn define_error_policy_key() -> ConfigKey<Option<StatedPolicy>> {
     let policies = [
-        ("halt", ErrorPolicy::Halt),
-        ("dead_letter", ErrorPolicy::DeadLetter),
-        ("skip", ErrorPolicy::Skip),
+        ("hold", StatedPolicy::Hold),
+        ("halt", StatedPolicy::Other(ErrorPolicy::Halt)),
+        ("dead_letter", StatedPolicy::Other(ErrorPolicy::DeadLetter)),
+        ("skip", StatedPolicy::Other(ErrorPolicy::Skip)),
     ];
     keyword_enum(policies)
         .optional()
@@ -227,35 +251,66 @@ fn webhook_url_parser() -> ConfigValueParser<SecretString> {
 const NO_PLACE: &str = "`dead_letter` needs a store for dead letters: add `spec.dead_letter: {type: kafka, config: \
                         {topic: ...}}`. Without Kafka, name the store that has the checkpoint, or `sqlite` beside a checkpoint file";
 
+/// Why no event of this pipeline can be held; `None` if events can.
+pub(super) fn describe_obstacle_to_holds(sinks: &ParsedSinks, processors: &[ProcessorConfig]) -> Option<&'static str> {
+    if !sinks.further.is_empty() {
+        Some("the pipeline has several sinks")
+    } else if processors.iter().any(ProcessorConfig::has_stateful_rule) {
+        Some("the rules `sequence` and `unique` need every event in the log's order")
+    } else if matches!(&sinks.leading.sink, Ok(sink) if sink.ordering() == Some(&OrderingConfig::Source)) {
+        Some("with `ordering: source`, no event may overtake another")
+    } else {
+        None
+    }
+}
+
 /// Fills in the default policy, which is `dead_letter` if `spec.dead_letter` is set, and `halt` otherwise.
 pub(super) fn fill_in_default_error_policies(
     reader: &mut ConfigReader<'_>,
     keys: ErrorPolicyKeys,
     dead_letter: &KeyValue<Option<DeadLetterConfig>>,
-) -> ReadResult<ErrorPolicies> {
-    let default = if dead_letter.is_set() {
+    obstacle_to_holds: Option<&str>,
+) -> ReadResult<(ErrorPolicies, HoldPolicies)> {
+    let default = StatedPolicy::Other(if dead_letter.is_set() {
         ErrorPolicy::DeadLetter
     } else {
         ErrorPolicy::Halt
-    };
-    let [invalid, unroutable, rejected] = [keys.invalid, keys.unroutable, keys.rejected].map(|mut key| {
-        let is_possible = dead_letter.is_set() || !matches!(key.value, Ok(Some(ErrorPolicy::DeadLetter)));
-        key.reject_if_set_but_not_allowed(is_possible, reader, &format!("{NO_PLACE}, or write `halt` or `skip`"));
-        key.value.map(|policy| policy.unwrap_or(default))
     });
+    let [invalid, unroutable, rejected] = [keys.invalid, keys.unroutable, keys.rejected].map(|mut key| {
+        let refusal = match key.value {
+            Ok(Some(StatedPolicy::Other(ErrorPolicy::DeadLetter))) if !dead_letter.is_set() => {
+                Some(format!("{NO_PLACE}, or write `halt` or `skip`"))
+            }
+            Ok(Some(StatedPolicy::Hold)) => {
+                obstacle_to_holds.map(|obstacle| format!("no event can be held, because {obstacle}: write `halt`"))
+            }
+            _ => None,
+        };
+        key.reject_if_set_but_not_allowed(refusal.is_none(), reader, &refusal.unwrap_or_default());
+        key.value.map(|policy| match policy.unwrap_or(default) {
+            StatedPolicy::Hold => (ErrorPolicy::Halt, true),
+            StatedPolicy::Other(policy) => (policy, false),
+        })
+    });
+    let (invalid, unroutable, rejected) = (invalid?, unroutable?, rejected?);
     let policies = ErrorPolicies {
-        invalid: invalid?,
-        unroutable: unroutable?,
-        rejected: rejected?,
+        invalid: invalid.0,
+        unroutable: unroutable.0,
+        rejected: rejected.0,
+    };
+    let holds = HoldPolicies {
+        invalid: invalid.1,
+        unroutable: unroutable.1,
+        rejected: rejected.1,
     };
     let is_used = [policies.invalid, policies.unroutable, policies.rejected].contains(&ErrorPolicy::DeadLetter);
-    if let Some(at) = dead_letter.location().filter(|_| !is_used) {
+    if let Some(at) = dead_letter.location().filter(|_| !is_used && !holds.any()) {
         reader.add_warning(
             at,
             "no error policy stores dead letters here: no key in `spec.errors` is set to `dead_letter`",
         );
     }
-    Ok(policies)
+    Ok((policies, holds))
 }
 
 /// Rejects each `dead_letter` action of a processor if `spec.dead_letter` is not set.

@@ -40,7 +40,7 @@ use deltaforge_secrets::define_secret_reference_key;
 pub(crate) use deltaforge_secrets::replace_secret_references;
 pub use envelope::{ChangeTypeFormat, CloudEvents, CloudEventsMode, DEFAULT_TYPE_PREFIX, DebeziumSchema, Envelope};
 pub use error_policies::{
-    DeadLetterConfig, DeadLetterFile, DeadLetterStorage, ErrorPolicies, ErrorPolicy, OversizedDeadLetter,
+    DeadLetterConfig, DeadLetterFile, DeadLetterStorage, ErrorPolicies, ErrorPolicy, HoldPolicies, OversizedDeadLetter,
     UnmaskedDeadLetter, WebhookConfig,
 };
 pub(crate) use facts::CrossKeyCheckState;
@@ -99,6 +99,7 @@ pub struct Pipeline {
     pub further_sinks: Vec<AdditionalSink>,
     pub commit_policy: CommitPolicy,
     pub errors: ErrorPolicies,
+    pub holds: HoldPolicies,
     /// Where dead letters (undeliverable events) are stored. `None` if no policy in `errors` is
     /// [`ErrorPolicy::DeadLetter`].
     pub dead_letter: Option<DeadLetterConfig>,
@@ -143,11 +144,7 @@ impl Pipeline {
 
     /// Whether a `validate` processor has a `sequence` or `unique` rule. These rules keep state across restarts.
     pub fn has_stateful_validation_rules(&self) -> bool {
-        let keeps = |processor: &ProcessorConfig| match processor {
-            ProcessorConfig::Validate(validate) => validate.sequence.is_some() || validate.unique.is_some(),
-            ProcessorConfig::Outbox(_) | ProcessorConfig::Filter(_) | ProcessorConfig::Mask(_) => false,
-        };
-        self.processors.iter().any(keeps)
+        self.processors.iter().any(ProcessorConfig::has_stateful_rule)
     }
 
     /// The registries from which `validate` and the encodings take the text of their schemas.

@@ -20,7 +20,7 @@ use crate::key::{ConfigKey, ConfigValueParser, Section, ValueDescription, boolea
 use crate::pipeline::{
     AdditionalSink, AuditConfig, BackfillConfig, BackoffConfig, CheckpointConfig, CleanupConfig, CommitPolicy,
     DeadLetterConfig, DeadLetterStorage, DeliveryConfig, DispatchOutputConfig, ErrorPolicies, ErrorPolicy,
-    ExistingRows, MarksConfig, ProcessorConfig, SinkConfig, SourceConfig,
+    ExistingRows, HoldPolicies, MarksConfig, ProcessorConfig, SinkConfig, SourceConfig,
 };
 use crate::reader::{ConfigReader, KeyLocation, ReadResult};
 
@@ -87,6 +87,7 @@ pub(super) struct PipelineSpec {
     pub(super) further_sinks: Vec<AdditionalSink>,
     pub(super) commit_policy: CommitPolicy,
     pub(super) errors: ErrorPolicies,
+    pub(super) holds: HoldPolicies,
     pub(super) dead_letter: Option<DeadLetterConfig>,
     pub(super) audit: Option<AuditConfig>,
     pub(super) dispatches: Option<DispatchOutputConfig>,
@@ -122,9 +123,12 @@ fn define_journal_key() -> ConfigKey<()> {
 
 fn build_spec(reader: &mut ConfigReader<'_>, keys: SpecKeys) -> ReadResult<PipelineSpec> {
     error_policies::require_dead_letter_store_if_used(reader, &keys.dead_letter);
-    let errors = keys.errors.value;
-    let errors =
-        errors.and_then(|policies| error_policies::fill_in_default_error_policies(reader, policies, &keys.dead_letter));
+    let obstacle_to_holds = (keys.sinks.value.as_ref().ok().zip(keys.processors.value.as_ref().ok()))
+        .and_then(|(sinks, processors)| error_policies::describe_obstacle_to_holds(sinks, processors));
+    let policies = keys.errors.value.and_then(|policies| {
+        error_policies::fill_in_default_error_policies(reader, policies, &keys.dead_letter, obstacle_to_holds)
+    });
+    let errors = policies.map(|(errors, _)| errors);
     let checkpoint = match &keys.sinks.value {
         Ok(sinks) => {
             check_kafka_checkpoint_has_sink(reader, sinks, &keys.checkpoint.value);
@@ -220,6 +224,7 @@ fn build_spec(reader: &mut ConfigReader<'_>, keys: SpecKeys) -> ReadResult<Pipel
         further_sinks,
         commit_policy,
         errors: errors?,
+        holds: policies?.1,
         dead_letter: keys.dead_letter.value?,
         audit: keys.audit.value?,
         dispatches: keys.dispatches.value?,

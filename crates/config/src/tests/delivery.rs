@@ -37,6 +37,23 @@ fn a_dead_letter_store_makes_dead_letter_the_default_error_policy() {
 }
 
 #[test]
+fn hold_is_a_postponed_halt_and_is_refused_where_no_event_can_be_held() {
+    let text = spec_with("errors: {invalid: hold, rejected: skip}");
+    assert_eq!(
+        policies(&text),
+        [ErrorPolicy::Halt, ErrorPolicy::Halt, ErrorPolicy::Skip]
+    );
+    let holds = loaded(&text).pipeline.holds;
+    assert_eq!([holds.invalid, holds.unroutable, holds.rejected], [true, false, false]);
+    let two_sinks = text.replace("  sinks:\n", "  sinks:\n    - {type: stdout, config: {id: more}}\n");
+    let line = violation(&two_sinks);
+    assert!(
+        line.contains("spec.errors.invalid: no event can be held, because the pipeline has several sinks"),
+        "{line}"
+    );
+}
+
+#[test]
 fn a_dead_letter_policy_without_a_store_is_refused_with_a_remedy() {
     for policy in ["invalid", "unroutable", "rejected"] {
         let line = violation(&spec_with(&format!("errors: {{{policy}: dead_letter}}")));

@@ -375,7 +375,7 @@ fn invalid_pipeline_values_are_refused_at_their_key() {
         (spec_with("delivery: {drain_timeout: 0}"), "add a unit"),
         (
             spec_with("errors: {invalid: ignore}"),
-            "expected `halt`, `dead_letter` or `skip`",
+            "expected `hold`, `halt`, `dead_letter` or `skip`",
         ),
         (spec_with("checkpoint: {}"), "checkpoint.type: missing key"),
         (spec_with("checkpoint: {type: etcd}"), "expected `file`, `kafka`, "),

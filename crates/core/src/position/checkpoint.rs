@@ -9,8 +9,8 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::Value;
 
 use super::{
-    BackfillPosition, ComparedOutboxes, EventPosition, Horizon, Horizons, IdCounters, InRowPosition, LogPosition,
-    MongodbPosition, MysqlPosition, Position, PostgresPosition, ReaderIdentity, RecentOutboxes,
+    BackfillPosition, ComparedOutboxes, EventPosition, Frontier, Horizon, Horizons, IdCounters, InRowPosition,
+    LogPosition, MongodbPosition, MysqlPosition, Position, PostgresPosition, ReaderIdentity, RecentOutboxes,
 };
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -38,11 +38,20 @@ pub struct History {
     pub recent_rows: Option<Arc<RecentOutboxes>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub id_counters: Option<Arc<IdCounters>>,
+    /// `None` unless events after the position are held. Only the relay sets it, and no source sees it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub frontier: Option<Arc<Frontier>>,
 }
 
 impl Checkpoint {
     pub fn without_history(position: Position) -> Self {
         History::default().at(position)
+    }
+
+    pub fn without_frontier(&self) -> Self {
+        let mut checkpoint = self.clone();
+        checkpoint.history.frontier = None;
+        checkpoint
     }
 
     pub fn reader_identity(&self) -> Option<&Arc<ReaderIdentity>> {
@@ -108,8 +117,16 @@ impl Deref for Checkpoint {
 }
 
 impl fmt::Display for Checkpoint {
+    /// Delivery records recognise a commit by this text, so it also tells the commits of one hold apart.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.position.fmt(f)
+        self.position.fmt(f)?;
+        match &self.history.frontier {
+            None => Ok(()),
+            Some(frontier) => {
+                let (held, events) = (frontier.held.0.len(), frontier.tally.events);
+                write!(f, ", with {held} held of the next {events} events")
+            }
+        }
     }
 }
 

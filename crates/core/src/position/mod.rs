@@ -8,6 +8,7 @@ mod checkpoint;
 mod columns;
 mod compared;
 mod first_run;
+mod frontier;
 mod furthest;
 mod horizon;
 mod id_counters;
@@ -31,6 +32,7 @@ pub use compared::{
     SkippedRows,
 };
 pub use first_run::{FirstRun, OutboxHistory, RetentionWindow, SampledRow};
+pub use frontier::{Frontier, HeldEvent, HeldEvents, Tally};
 pub use horizon::{HighestKeys, Horizon, Horizons, RefilledOutbox, RowsBeforeGap};
 pub use id_counters::{IdCounter, IdCounters, IdGeneration};
 pub use landmark::Landmark;

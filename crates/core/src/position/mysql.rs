@@ -251,6 +251,17 @@ pub enum TransactionId {
     },
 }
 
+impl TransactionId {
+    /// The part of the id that grows from one transaction to the next.
+    pub(super) fn number(&self) -> u64 {
+        match self {
+            Self::Gtid(gtid) => gtid.number(),
+            Self::Mariadb(gtid) => gtid.sequence,
+            Self::Place { pos, .. } => *pos,
+        }
+    }
+}
+
 impl fmt::Display for TransactionId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {

@@ -58,6 +58,8 @@ pub enum RecordOutcome {
     DeadLettered(DeadLetterReason),
     /// The target refused the record, and the error policy skips it.
     Skipped(SkipReason),
+    /// The target refused the record, or an earlier one of its key. The event stays in the log.
+    Held,
     /// The checkpoint record that is committed in one transaction with the events before it. It is not an event.
     Position,
 }

@@ -109,7 +109,7 @@ pub async fn run_pipeline(
         &mut maintenance,
         stop.clone(),
     );
-    let needs_store = pipeline.sink.is_exactly_once() && pipeline.dead_letter.is_none();
+    let needs_store = pipeline.sink.is_exactly_once() && pipeline.dead_letter.is_none() && !pipeline.holds.any();
     let audit_ended = audit.wait_for_writer_exit();
     let mut supervisor = Supervisor::new(parts, pipeline, &handles, stop.clone());
     (supervisor.once, supervisor.recovery, supervisor.audit) = (options.once, options.recovery, audit);

@@ -62,7 +62,7 @@ impl PipelineParts {
             .with_delete_unpublished_trigger(maintenance.give_up.take());
         let sinks = pipeline
             .single_sink_pipelines()
-            .map(|single| SinkFactory::new(&single, &state_dir));
+            .map(|single| SinkFactory::with_holds(&single, &state_dir));
         Self {
             sinks: sinks.zip(handles.sinks.iter().cloned()).collect(),
             pipeline: pipeline.clone(),

@@ -21,10 +21,15 @@ use tailpost_sink_file::{FileLineWriter, StdoutLineWriter};
 use tailpost_sink_kafka::parts::build_kafka_sink_parts;
 use tailpost_sink_kafka::{KafkaSink, KafkaSinkParts, UnknownTopicPolicy};
 use tailpost_sink_queues::{RedisExactlyOnceSink, RedisTransactionParts, StreamsToTrim};
+use tailpost_stores::dead_letters::given_up::with_store_for_held_events;
 use tailpost_stores::dead_letters::{DeadLetterLocation, DeadLetterWriter};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use {tailpost_config as config, tailpost_sink_http as http, tailpost_sink_queues as queues};
+
+/// The attempts before an event holds its key, unless the pipeline file sets them. They are few, because the checkpoint waits
+/// meanwhile, and a held event is tried again.
+const ATTEMPTS_BEFORE_HOLD: u32 = 3;
 
 /// The settings from which a pipeline's sink is created for each session.
 pub struct SinkFactory {
@@ -32,6 +37,8 @@ pub struct SinkFactory {
     on_rejected: ErrorPolicy,
     /// The place of the dead letters, and the name of their pipeline.
     letters: Option<(DeadLetterLocation, String)>,
+    /// Whether that place takes only given-up events. Most pipelines never need it, so it is opened at its first use.
+    has_only_given_up_letters: bool,
 }
 
 enum TargetParts {
@@ -72,7 +79,36 @@ impl SinkFactory {
             target,
             on_rejected: pipeline.errors.rejected,
             letters,
+            has_only_given_up_letters: false,
         }
+    }
+
+    /// Like [`Self::new`], for the run that keeps the checkpoint. Only that run can hold events.
+    pub(crate) fn with_holds(pipeline: &Pipeline, state_dir: &Path) -> Self {
+        let with_store = with_store_for_held_events(pipeline);
+        let mut factory = Self::new(with_store.as_ref().unwrap_or(pipeline), state_dir);
+        factory.has_only_given_up_letters = with_store.is_some();
+        let mut retry = None;
+        match &mut factory.target {
+            TargetParts::Kafka(parts) => {
+                if let Some(topic) = &mut parts.dead_letter_topic {
+                    topic.is_always_created = with_store.is_some();
+                }
+                if pipeline.holds.rejected {
+                    let except = parts.dead_letter_topic.as_ref().map(|topic| topic.name.clone());
+                    parts.unknown_topics = UnknownTopicPolicy::Hold { except };
+                }
+            }
+            TargetParts::Http(http) => retry = Some(&mut http.retry),
+            TargetParts::Queue(queue, ..) => retry = Some(&mut queue.sending.retry),
+            TargetParts::RedisExactlyOnce(_) | TargetParts::File(_) | TargetParts::Stdout | TargetParts::Shown(_) => {}
+        }
+        if let Some(retry) = retry.filter(|_| pipeline.holds.rejected) {
+            retry.max_attempts.get_or_insert(ATTEMPTS_BEFORE_HOLD);
+            // A hold needs the same evidence as a dead letter that the event is at fault, and not the whole target.
+            factory.on_rejected = ErrorPolicy::DeadLetter;
+        }
+        factory
     }
 
     /// Settings for printing records to standard output instead of sending them. `closed` is cancelled when the reader
@@ -82,6 +118,7 @@ impl SinkFactory {
             target: TargetParts::Shown(closed),
             on_rejected: ErrorPolicy::Halt,
             letters: None,
+            has_only_given_up_letters: false,
         }
     }
 
@@ -102,6 +139,7 @@ impl SinkFactory {
             target,
             on_rejected: pipeline.errors.rejected,
             letters: None,
+            has_only_given_up_letters: false,
         }
     }
 
@@ -121,6 +159,21 @@ impl SinkFactory {
     /// # Errors
     /// A configured file or client cannot be opened or set up.
     pub fn create_sink(&self, acks: Acks, handles: &Arc<SinkHandles>) -> Result<AnySink, SinkError> {
+        if self.has_only_given_up_letters && !matches!(self.target, TargetParts::RedisExactlyOnce(_)) {
+            let unopened_store = self.letters.clone().map(|(location, pipeline)| {
+                let (acks, handles) = (acks.clone(), Arc::clone(handles));
+                Box::new(UnopenedStore {
+                    location,
+                    pipeline,
+                    acks,
+                    handles,
+                })
+            });
+            return Ok(AnySink {
+                unopened_store,
+                ..self.create_sink_with_store(None, acks, handles)?
+            });
+        }
         let store = match &self.letters {
             Some((location, pipeline)) => {
                 DeadLetterWriter::open(location, pipeline).map_err(SinkError::of_dead_letter_store)?
@@ -176,6 +229,7 @@ impl SinkFactory {
         Ok(AnySink {
             target,
             dev_acks: None,
+            unopened_store: None,
             dead_letter_store: store
                 .map(|store| WriterThreadHandle::start(DeadLetterTarget(store), acks, Arc::clone(handles))),
         })
@@ -191,11 +245,20 @@ impl BlockingWriter<DeadLetter> for DeadLetterTarget {
     }
 }
 
+/// A store of dead letters that is opened for its first dead letter.
+struct UnopenedStore {
+    location: DeadLetterLocation,
+    pipeline: String,
+    acks: Acks,
+    handles: Arc<SinkHandles>,
+}
+
 /// A sink of any type, with its optional store for dead letters.
 pub struct AnySink {
     target: AnyTarget,
     /// `None` if dead letters go to the sink's own target.
     dead_letter_store: Option<WriterThreadHandle<DeadLetter>>,
+    unopened_store: Option<Box<UnopenedStore>>,
     /// `None` unless this is a sink of `run --dev`, which acknowledges its dead letters itself.
     dev_acks: Option<Acks>,
 }
@@ -234,6 +297,23 @@ impl Sink for AnySink {
                 metadata.id_scope = Some(format!("dev-{:016x}", rand::random::<u64>()).into());
             }
         }
+        if let Some(unopened) = (self.unopened_store).take_if(|_| matches!(outgoing, OutgoingRecord::DeadLetter(_))) {
+            match DeadLetterWriter::open(&unopened.location, &unopened.pipeline) {
+                Ok(store) => {
+                    let start =
+                        |store| WriterThreadHandle::start(DeadLetterTarget(store), unopened.acks, unopened.handles);
+                    self.dead_letter_store = store.map(start);
+                }
+                // The next session holds the event again.
+                Err(error) => {
+                    unopened
+                        .acks
+                        .report_failed(seq, DeliveryError::unavailable(error.diagnosis()));
+                    self.unopened_store = Some(unopened);
+                    return Ok(());
+                }
+            }
+        }
         match (outgoing, &self.dead_letter_store) {
             (OutgoingRecord::DeadLetter(dead_letter), Some(store)) => {
                 store.enqueue_record(seq, *dead_letter);
@@ -261,6 +341,14 @@ impl Sink for AnySink {
 
     fn release_refused_record(&mut self, seq: Seq) {
         with_target!(&mut self.target, sink => sink.release_refused_record(seq));
+    }
+
+    fn hold_refused_record(&mut self, seq: Seq) {
+        with_target!(&mut self.target, sink => sink.hold_refused_record(seq));
+    }
+
+    fn isolate_record(&mut self, seq: Seq) {
+        with_target!(&mut self.target, sink => sink.isolate_record(seq));
     }
 
     fn try_cancel_record(&mut self, seq: Seq) -> bool {

@@ -75,6 +75,8 @@ pub enum AlertKind {
     Failed,
     /// A pipeline has not been streaming for as long as the `stalled` threshold.
     Down,
+    /// An event cannot be sent, and holds its key.
+    Held,
     /// A login, a right or a certificate that has worked is refused now.
     Denied,
     /// Changes of a selected table do not arrive as the pipeline file asks.
@@ -115,10 +117,11 @@ pub enum AlertKind {
 }
 
 impl AlertKind {
-    pub const ALL: [Self; 25] = [
+    pub const ALL: [Self; 26] = [
         Self::Unreachable,
         Self::Failed,
         Self::Down,
+        Self::Held,
         Self::Denied,
         Self::NotCaptured,
         Self::LeftOut,
@@ -148,6 +151,7 @@ impl AlertKind {
             Self::Unreachable => "unreachable",
             Self::Failed => "failed",
             Self::Down => "down",
+            Self::Held => "held",
             Self::Denied => "denied",
             Self::NotCaptured => "not_captured",
             Self::LeftOut => "left_out",
@@ -266,6 +270,9 @@ fn raise_fault_alerts(p: &PipelineReport, now: u64, t: &AlertThresholds, mut ale
                 sink.id
             ),
         );
+    }
+    if let Some(hold) = &p.hold {
+        alert(AlertKind::Held, hold.describe());
     }
     for line in &p.denied {
         alert(AlertKind::Denied, line.clone());

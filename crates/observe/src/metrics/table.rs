@@ -321,6 +321,12 @@ pub(crate) const METRICS: &[Metric] = &[
         reading: MetricReading::Gauge(|s| Some(bool_as_gauge(!s.not_captured.is_empty()))),
     },
     Metric {
+        name: "held_events",
+        labels: &[],
+        help: "Events that cannot be sent, and the later events of their keys",
+        reading: MetricReading::Gauge(|s| Some(s.hold.as_ref().map_or(0.0, |hold| hold.events as f64))),
+    },
+    Metric {
         name: "temporary_checkpoint",
         labels: &[],
         help: "1 if the default checkpoint is a file that ends with the container",

@@ -77,6 +77,7 @@ fn event_row(sink: &str, event: &ListedEvent, time_heading: &'static str) -> Eve
     let (class, outcome) = match (event.is_settled, event.outcome) {
         (false, _) => ("warning", "waiting".to_owned()),
         (true, RecordOutcome::Published | RecordOutcome::Position) => ("fine", "published".to_owned()),
+        (true, RecordOutcome::Held) => ("trouble", "held".to_owned()),
         (true, RecordOutcome::Skipped(reason)) => ("inactive", format!("skipped: {}", reason.label())),
         (true, RecordOutcome::DeadLettered(reason)) => ("trouble", format!("dead letter: {}", reason.label())),
     };

@@ -64,6 +64,7 @@ impl Health {
             StatusSeverity::Bad => (Urgency::Trouble, "failed"),
             StatusSeverity::Good => return Self::for_ready_pipeline(pipeline, trend),
             StatusSeverity::Waits if is_pipeline_stuck(pipeline) => (Urgency::Trouble, "stuck"),
+            StatusSeverity::Waits if pipeline.hold.is_some() => (Urgency::Trouble, "holding"),
             StatusSeverity::Waits if !faults.is_empty() => (Urgency::Trouble, "not ready"),
             StatusSeverity::Waits if matches!(pipeline.source, State::StandBy { .. }) => (Urgency::Inactive, "standby"),
             StatusSeverity::Waits => (Urgency::Inactive, pipeline.source.name()),

@@ -45,7 +45,14 @@ impl PipelineStatus {
         let oldest = self.values_of_counting_sinks(|sink| in_flight[sink].oldest_us.map(Reverse));
         let oldest_us = oldest.into_iter().flatten().max().map(|Reverse(oldest)| oldest);
         let stall = self.find_stall(&facts, &in_flight);
-        let not_ready = self.list_not_ready_reasons(&facts, &sinks, stall);
+        let mut not_ready = self.list_not_ready_reasons(&facts, &sinks, stall);
+        // Another instance, or the next run, may have ended the hold.
+        let is_at_work = !facts.state.is_stopped_or_failed() && !matches!(facts.state, State::StandBy { .. });
+        let hold = handles.leading().hold.current().filter(|_| is_at_work);
+        not_ready.extend(
+            hold.iter()
+                .map(|hold| NotReady::new(PipelinePart::Pipeline, hold.describe())),
+        );
         let (state, since) = facts.displayed_state();
         let (log, saved) = (&facts.log, handles.delivered.saved());
         let (last_error, last_error_at) = facts.last_error.clone().unzip();
@@ -72,6 +79,7 @@ impl PipelineStatus {
             source: state,
             left_out: handles.left_out(),
             left_out_earlier: facts.left_out_earlier,
+            hold,
             temporary_checkpoint: facts.temporary_checkpoint.clone(),
             kept_rows: facts.kept_rows.clone(),
             marks: facts.marks.clone(),

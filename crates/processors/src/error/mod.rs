@@ -10,7 +10,7 @@ use bytes::Bytes;
 pub use problem::EventProblem;
 use problem::sequence_policy_config_key;
 pub(crate) use problem::{MismatchRemedy, MissingValueRemedy, TopicFault, TopicRemedy};
-use tailpost_config::pipeline::{BrokenRuleAction, ErrorPolicies, ErrorPolicy, OnUpdate};
+use tailpost_config::pipeline::{BrokenRuleAction, ErrorPolicies, ErrorPolicy, HoldPolicies, OnUpdate};
 use tailpost_config::syntax::path::EventPath;
 use tailpost_core::dead_letter::DeadLetterReason;
 use tailpost_core::event::{Change, ChangeEvent, SelectedAs};
@@ -149,6 +149,46 @@ impl ProcessError {
             },
             problem => problem.kind().policy(policies),
         }
+    }
+
+    /// Whether the event holds its key, if that is safe.
+    pub fn is_held_by(&self, holds: HoldPolicies) -> bool {
+        let is_of_event = !self.is_fault_of_file() && !matches!(*self.problem, EventProblem::Updated { .. });
+        is_of_event
+            && match self.kind() {
+                ProcessErrorKind::Invalid => holds.invalid,
+                ProcessErrorKind::Unroutable => holds.unroutable,
+                ProcessErrorKind::Rejected => holds.rejected,
+            }
+    }
+
+    /// Whether the same pipeline file may take the event later, because the clock or a schema registry decides.
+    pub fn may_pass(&self) -> bool {
+        let problem = &*self.problem;
+        let is_of_schema = matches!(
+            problem,
+            EventProblem::NoEncodingSchema { .. } | EventProblem::NotEncodable { .. }
+        );
+        self.progress.next_processor.is_some()
+            && (is_of_schema || problem.is_schema_problem() || matches!(problem, EventProblem::DueLater { .. }))
+    }
+
+    /// A record without a value, with the key and the id that the event's record would have. `None` if a mask has failed,
+    /// because the key could then differ, and show what the mask hides.
+    pub fn outline_of_record(&self) -> Option<Record> {
+        let partial = &self.partial_record;
+        let outline = || Record {
+            topic: partial.topic.clone().unwrap_or_default(),
+            partition: None,
+            key: partial.key.clone(),
+            value: None,
+            headers: partial.headers.clone(),
+            timestamp_ms: 0,
+            metadata: partial.metadata.clone(),
+            encoded_from: None,
+        };
+        let has_mask_failed = self.progress.exposes_values || !self.progress.failed_paths.is_empty();
+        (!has_mask_failed).then(outline)
     }
 
     /// The key in the pipeline file that sets the policy for this error.

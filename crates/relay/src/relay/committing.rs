@@ -1,6 +1,7 @@
 //! Decides when a transactional sink commits, and which position the commit includes.
 
 use tailpost_core::failpoint;
+use tailpost_core::position::Checkpoint;
 use tailpost_core::record::outgoing::RecordOutcome;
 use tailpost_sink::Sink;
 use tokio::time::Instant;
@@ -13,7 +14,7 @@ impl<S: Sink> Relay<S> {
     /// more records can be sent before it.
     pub(super) fn next_commit_time(&self, ending: bool, paused: bool, nothing_waits: bool) -> Option<Instant> {
         let transaction = self.transaction.as_ref()?;
-        if self.sink_busy || transaction.held.is_some() || self.failures.has_any_failure() {
+        if self.sink_busy || transaction.prepared.is_some() || self.failures.has_any_failure() {
             return None;
         }
         let due = transaction.commit_due_at()?;
@@ -48,10 +49,11 @@ impl<S: Sink> Relay<S> {
         let Some(point) = transaction.take_resume_point_to_commit(handled) else {
             return false;
         };
-        if self.gates.prepare_commit(&point.0) {
-            transaction.held = Some(point);
+        let checkpoint = self.holds.checkpoint_at(point.position.clone(), point.intake);
+        if self.gates.prepare_commit(&checkpoint) {
+            transaction.prepared = Some((point, checkpoint));
         } else {
-            self.begin_commit(point);
+            self.begin_commit(point, checkpoint);
         }
         true
     }
@@ -60,26 +62,30 @@ impl<S: Sink> Relay<S> {
     pub(super) fn is_commit_awaiting_writes(&self) -> bool {
         self.transaction
             .as_ref()
-            .is_some_and(|transaction| transaction.held.is_some())
+            .is_some_and(|transaction| transaction.prepared.is_some())
     }
 
     /// Begins the commit that waited for the gates, once they have written.
     pub(super) fn begin_commit_if_writes_done(&mut self) {
         if let Some(transaction) = &mut self.transaction
-            && let Some(point) = transaction.held.take_if(|_| self.gates.is_commit_prepared())
+            && let Some((point, checkpoint)) = transaction.prepared.take_if(|_| self.gates.is_commit_prepared())
         {
-            self.begin_commit(point);
+            self.begin_commit(point, checkpoint);
         }
     }
 
-    fn begin_commit(&mut self, (position, skipped): ResumePoint) {
+    fn begin_commit(&mut self, point: ResumePoint, checkpoint: Checkpoint) {
         failpoint::hit("before_commit");
         if let Some(sink) = self.sink.as_exactly_once() {
-            sink.commit(self.window.next_seq(), &position);
+            sink.commit(self.window.next_seq(), &checkpoint);
         }
         self.window
             .add_sent_record(0, i64::MAX, std::time::Instant::now(), RecordOutcome::Position);
-        self.window.add_resume_point(position, skipped);
+        self.window
+            .add_resume_point(point.position, point.skipped, point.intake);
+        if let Some(transaction) = &mut self.transaction {
+            transaction.commits.push_back((self.window.next_seq(), checkpoint));
+        }
         self.sink_busy = true;
     }
 }

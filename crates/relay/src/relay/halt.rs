@@ -3,12 +3,13 @@
 
 use tailpost_core::acks::{DeliveryFailure, Seq};
 use tailpost_core::delivery::DeliveryError;
-use tailpost_core::report::Failure;
+use tailpost_core::report::{Diagnosis, Failure};
 use tailpost_processors::{DeadLetterError, ProcessError};
 use tailpost_schema_registry::RegistryError;
 use tailpost_sink::Sink;
 
 use super::failures::is_permanent;
+use super::holds::HoldObstacle;
 use super::{Relay, RelayEnd};
 
 /// In place of a sequence number: the halting event comes after all records in flight.
@@ -56,10 +57,10 @@ impl<S: Sink> Relay<S> {
         if (self.policy.halted.is_some() || self.failures.has_permanent_failure())
             && self.transaction.is_none()
             && low > self.window.first_seq_after_resume_point()
-            && let Some(mut position) = self.sent.position_after(Seq(low.0 - 1))
+            && let Some((mut position, intake)) = self.sent.position_after(Seq(low.0 - 1))
         {
             self.processing.chain.exchange_clock_offsets(&mut position);
-            self.window.add_resume_point_at_watermark(position);
+            self.window.add_resume_point_at_watermark(position, intake);
             return true;
         }
         false
@@ -76,6 +77,19 @@ pub enum HaltError {
     WrongFile { error: ProcessError },
     #[error("event at {at}: {error}; policy errors.rejected: halt")]
     Rejected { at: String, error: DeliveryError },
+    #[error("{}; the pipeline halts instead of holding the event's key, because {obstacle}", cause.cause())]
+    #[remedy("after the repair, run `tailpost reload` or start the pipeline again")]
+    NotHeld {
+        at: String,
+        cause: Diagnosis,
+        obstacle: HoldObstacle,
+    },
+    #[error(
+        "events are held, and the pipeline file now has other sinks, selects other events or gives other keys. All events \
+         since the start of the hold would be sent again, which `exactly_once` forbids"
+    )]
+    #[remedy("undo that change until the hold has ended")]
+    ChangedDuringHold,
     #[error("{error}; it cannot be dead-lettered: {reason}")]
     ProcessWithoutDeadLetter {
         error: ProcessError,
@@ -103,16 +117,19 @@ impl HaltError {
         match self {
             Self::Of { source, .. } => source.position_if_dead_letter_helps(),
             Self::Process { error } => Some(error.position.to_string()),
-            Self::Rejected { at, .. } => Some(at.clone()),
+            Self::Rejected { at, .. } | Self::NotHeld { at, .. } => Some(at.clone()),
             _ => None,
         }
     }
 
-    /// Whether the cause is the schema registry, and not the event.
+    /// Whether the cause is the schema registry or a change of the pipeline file, and not the event.
     pub(crate) fn is_setup_error(&self) -> bool {
         match self {
             Self::Of { source, .. } => source.is_setup_error(),
-            _ => matches!(self, Self::Schemas { .. } | Self::Schema { .. }),
+            _ => matches!(
+                self,
+                Self::Schemas { .. } | Self::Schema { .. } | Self::ChangedDuringHold
+            ),
         }
     }
 }

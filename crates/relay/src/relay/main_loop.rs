@@ -16,7 +16,7 @@ use tokio_util::sync::CancellationToken;
 use super::halt::UNSENT;
 use super::transaction::SinkTransaction;
 use super::update::RelayUpdate;
-use super::window::ACK_BATCH_DELAY;
+use super::window::{ACK_BATCH_DELAY, UnsettledCommit};
 use super::{Relay, RelayEnd, RelayOutcome};
 
 /// With this many records in flight, the sink may linger to fill its batches even while the relay waits for room.
@@ -90,7 +90,10 @@ impl<S: Sink> Relay<S> {
             if !paused {
                 self.operator.resume();
             }
-            let has_more = if paused {
+            let is_ending = around.source_ended || stop.is_cancelled();
+            let has_more = if self.look_after_holds(!paused && !is_ending) {
+                true
+            } else if paused {
                 self.pause_sending()
             } else {
                 self.process_and_send_events()
@@ -173,6 +176,8 @@ impl<S: Sink> Relay<S> {
         let decide_at = self.failures.decision_deadline();
         let is_halted = self.policy.halted.is_some();
         let wants_batch = !self.intake.has_batch() && !is_halted && !around.source_ended;
+        // A look is only skipped inside a batch, and the end of that batch wakes the loop.
+        let look_at = self.holds.next_look().filter(|_| wants_batch);
         let needs_schema = !is_halted && self.processing.needs_schema();
         tokio::select! {
             biased; // handle acknowledgements first, because they make room for the next batch
@@ -195,6 +200,7 @@ impl<S: Sink> Relay<S> {
             () = around.abandon.cancelled() => {}
             () = sleep_until_or_forever(commit_at), if commit_at.is_some() => {}
             () = sleep_until(self.last_turn + HEARTBEAT_INTERVAL) => {}
+            () = sleep_until_or_forever(look_at), if look_at.is_some() => {}
             () = sleep_until_or_forever(decide_at), if decide_at.is_some() => {}
             () = sleep_until_or_forever(drain_until), if drain_until.is_some() => {
                 tracing::warn!(
@@ -209,10 +215,13 @@ impl<S: Sink> Relay<S> {
 
     fn begin_batch(&mut self, mut batch: LogBatch) {
         self.processing.chain.exchange_clock_offsets(&mut batch.end);
+        let Some(marks) = self.mark_events_of_batch(&mut batch) else {
+            return;
+        };
         self.notify_listeners(&RelayUpdate::Taken(&batch));
         self.search.begin_batch(&batch.end);
         self.sent.begin_batch(self.window.next_seq(), &batch.end);
-        self.intake.begin_batch(batch);
+        self.intake.begin_batch(batch, marks, self.holds.intake());
     }
 
     /// Handles an error of [`Sink::ready`]. Returns `Some` if the relay must end at once.
@@ -245,18 +254,24 @@ impl<S: Sink> Relay<S> {
     /// Closes the sink, and collects what the next session must know.
     async fn finish(mut self, end: RelayEnd) -> RelayOutcome {
         let mut unsettled = None;
-        if self.transaction.is_some() {
+        if let Some(last_commit) = self
+            .transaction
+            .as_mut()
+            .map(|transaction| transaction.commits.pop_back())
+        {
             if let Some(mut committed) = self.gates.take_committed_progress() {
                 // Only count these events. The next session reads the position from the target.
                 committed.position = None;
                 self.notify_listeners_of_progress(&committed);
             }
             if matches!(end, RelayEnd::SinkFailed(_) | RelayEnd::Abandoned) {
-                unsettled = self.window.unsettled_commit();
+                let commit = self.window.unsettled_commit().zip(last_commit);
+                unsettled = commit.map(|(commit, (_, position))| UnsettledCommit { position, ..commit });
             }
         }
         let reached = self.take_session_progress();
         let search_state = self.search.take_state_for_next_session(&self.window, reached);
+        self.report_last_hold();
         self.notify_listeners(&RelayUpdate::Ended);
         // Close without delay: a sink that keeps sending after a failure could let later records overtake the failed
         // record.

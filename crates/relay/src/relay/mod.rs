@@ -9,7 +9,8 @@
 //!
 //! Terms used in this module:
 //! - An event is *settled* once it is finally published, skipped or stored as a dead letter.
-//! - The *watermark* is the point before which every event is settled.
+//! - A *held* event is not settled, but stays in the database's log while other keys go on (`holds`).
+//! - The *watermark* is the point before which every event is settled or held.
 //! - A *boundary* is a position from which the source can resume. The last boundary that the watermark has reached is
 //!   saved as the checkpoint and then passed to the source.
 
@@ -17,6 +18,7 @@ mod committing;
 mod failures;
 mod gates;
 mod halt;
+mod holds;
 mod intake;
 mod listeners;
 mod main_loop;
@@ -37,6 +39,9 @@ use std::time::Duration;
 use failures::CollectedFailures;
 use gates::Gates;
 pub(crate) use halt::HaltError;
+#[cfg(test)]
+pub(crate) use holds::HoldObstacle;
+pub(crate) use holds::Holds;
 use intake::BatchCursor;
 use listeners::{ListenerSettings, RelayListeners};
 use operator::OperatorControls;
@@ -78,6 +83,8 @@ pub(crate) enum RelayEnd {
     SinkFailed(SinkError),
     /// An event failed, and its error policy is `halt`.
     Halted(HaltError),
+    /// A new session must read the log again from the checkpoint, for events that this one has held or left out.
+    ReadAgain,
     /// Another instance has taken over the source, so this instance must send nothing more.
     Abandoned,
     /// The process was suspended for so long that another instance may have taken over the source.
@@ -102,6 +109,7 @@ pub(crate) struct RelayParts<S> {
     pub sink: S,
     pub window: InFlightWindow,
     pub policies: ErrorPolicies,
+    pub holds: Holds,
     pub delivery: DeliveryConfig,
     pub handles: Arc<SinkHandles>,
     /// Handle to the writer of the audit log and the dispatch records; `None` if the pipeline writes neither.
@@ -139,6 +147,7 @@ pub(crate) struct Relay<S> {
     /// `None` unless the sink delivers exactly once.
     transaction: Option<SinkTransaction>,
     policy: RelayErrorPolicies,
+    holds: Holds,
     failures: CollectedFailures,
     search: RefusalSearch,
     gates: Gates,
@@ -188,6 +197,7 @@ impl<S: Sink> Relay<S> {
                 parts.only_prints_dead_letters,
                 &handles,
             ),
+            holds: parts.holds,
             failures: CollectedFailures::default(),
             search: RefusalSearch::new(parts.search_state),
             listeners: RelayListeners::new(&handles, listening),

@@ -8,7 +8,7 @@ use tailpost_core::acks::Seq;
 use tailpost_core::delivery::{DeliveryError, DeliveryErrorKind};
 use tailpost_core::position::EventPosition;
 use tailpost_core::record::outgoing::RecordOutcome;
-use tailpost_facts::{Fact, GiveUpRefusal, SinkHandles, WaitingEvent};
+use tailpost_facts::{Fact, GiveUpRefusal, GiveUpRequest, SinkHandles, WaitingEvent};
 use tailpost_sink::Sink;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -125,8 +125,13 @@ impl<S: Sink> Relay<S> {
     /// from the sink.
     pub(super) fn answer_dead_letter_requests(&mut self) -> Option<RelayEnd> {
         while let Some(request) = self.operator.handles.give_ups.take_next() {
-            let found = self.find_waiting_event(&request.event);
-            let done = found.and_then(|(at, event)| Ok((self.dead_letter_waiting_event(at, event.seq)?, event)));
+            let done = match self.give_up_held_event(&request) {
+                Some(planned) => planned.map(|event| (None, event)),
+                None => self.find_waiting_event(&request.event).and_then(|(at, event)| {
+                    self.find_obstacle_to_give_up(&request).map_or(Ok(()), Err)?;
+                    Ok((self.dead_letter_waiting_event(at, event.seq)?, event))
+                }),
+            };
             let (end, answer) = match done {
                 Ok((end, event)) => (end, Ok(event)),
                 Err(reason) => (None, Err(reason)),
@@ -175,14 +180,19 @@ impl<S: Sink> Relay<S> {
             })
     }
 
+    pub(super) fn find_obstacle_to_give_up(&self, request: &GiveUpRequest) -> Option<GiveUpRefusal> {
+        if self.policy.dead_letters.is_none() {
+            Some(GiveUpRefusal::NoDeadLetters)
+        } else {
+            (self.holds.gives_up_into_local_file && !request.allows_local_file).then_some(GiveUpRefusal::OnlyLocalFile)
+        }
+    }
+
     fn dead_letter_waiting_event(
         &mut self,
         at: EventPosition,
         seq: Option<Seq>,
     ) -> Result<Option<RelayEnd>, GiveUpRefusal> {
-        if self.policy.dead_letters.is_none() {
-            return Err(GiveUpRefusal::NoDeadLetters);
-        }
         let refusal = RecordRefusal {
             error: DeliveryError::given_up(),
             attempts: u32::from(seq.is_some()),

@@ -1,7 +1,7 @@
 //! Applies the error policies to events that the processors cannot handle or that the sink refuses.
 //!
 //! A dead letter takes its event's place in the order. A skipped event is counted with its batch. A halt stops taking
-//! events and leaves the position just before the failed event.
+//! events and leaves the position just before the failed event. A hold postpones that halt: see [`super::holds`].
 
 use std::sync::Arc;
 use std::time::SystemTime;
@@ -24,6 +24,7 @@ use tokio::time::Instant;
 
 use super::Relay;
 use super::halt::{HaltError, PendingHalt};
+use super::holds::KeptEvent;
 use super::sending::UnsentRecord;
 use super::update::{RelayUpdate, SkippedEvent};
 
@@ -153,19 +154,9 @@ impl<S: Sink> Relay<S> {
         } else {
             error.policy(&self.policy.errors)
         };
-        match (policy, &mut self.policy.dead_letters) {
-            (ErrorPolicy::DeadLetter, Some(dead_letters)) => {
-                match dead_letters.build_for_event(&error, SystemTime::now()) {
-                    Ok(dead_letter) => {
-                        let remedy = error.dead_letter_remedy().unwrap_or(dead_letter.remedy());
-                        self.policy
-                            .log_dead_letter(&error.position, &dead_letter, None, &error, true, remedy);
-                        self.unsent = Some(UnsentRecord::new(dead_letter.into(), commit_time_us));
-                    }
-                    Err(reason) => self.halt(HaltError::ProcessWithoutDeadLetter { error, reason }),
-                }
-            }
-            (ErrorPolicy::Skip, _) => {
+        match policy {
+            ErrorPolicy::DeadLetter => self.dead_letter_unprocessed_event(error, commit_time_us),
+            ErrorPolicy::Skip => {
                 self.policy.log_skipped_event(&error);
                 self.skip_failed_event(SkippedEvent {
                     next: self.window.next_seq(),
@@ -178,9 +169,34 @@ impl<S: Sink> Relay<S> {
                     error: &error,
                 });
             }
-            _ if error.is_fault_of_file() => self.halt(HaltError::WrongFile { error }),
-            (ErrorPolicy::Halt | ErrorPolicy::DeadLetter, _) => self.halt(HaltError::Process { error }),
+            ErrorPolicy::Halt if error.is_held_by(self.holds.policies) => {
+                self.hold_unprocessed_event(error, commit_time_us)
+            }
+            ErrorPolicy::Halt => self.halt_at_unprocessed_event(error),
         }
+    }
+
+    pub(super) fn dead_letter_unprocessed_event(&mut self, error: ProcessError, commit_time_us: i64) {
+        let Some(dead_letters) = &mut self.policy.dead_letters else {
+            return self.halt_at_unprocessed_event(error);
+        };
+        match dead_letters.build_for_event(&error, SystemTime::now()) {
+            Ok(dead_letter) => {
+                let remedy = error.dead_letter_remedy().unwrap_or(dead_letter.remedy());
+                self.policy
+                    .log_dead_letter(&error.position, &dead_letter, None, &error, true, remedy);
+                self.unsent = Some(UnsentRecord::new(dead_letter.into(), commit_time_us));
+            }
+            Err(reason) => self.halt(HaltError::ProcessWithoutDeadLetter { error, reason }),
+        }
+    }
+
+    fn halt_at_unprocessed_event(&mut self, error: ProcessError) {
+        self.halt(if error.is_fault_of_file() {
+            HaltError::WrongFile { error }
+        } else {
+            HaltError::Process { error }
+        });
     }
 
     /// Counts a failure and applies the error policy to a record that the sink refused before sending it.
@@ -217,6 +233,10 @@ impl<S: Sink> Relay<S> {
             return;
         };
         let replacement = match unsent.outgoing {
+            OutgoingRecord::Record(record) if self.holds.policies.rejected && !refusal.error.is_given_up() => {
+                let kept = KeptEvent::Refused(record);
+                return self.hold_current_event(kept, Some(refusal.error), unsent.commit_time_us);
+            }
             OutgoingRecord::Record(record) => {
                 self.dead_letter_skip_or_halt(record, &at, unsent.commit_time_us, &refusal)
             }

@@ -246,6 +246,13 @@ impl RefusalSearch {
         Some(refusals)
     }
 
+    /// Whether the last event of [`Self::take_known_refusals`] is this one.
+    pub(super) fn has_just_met_known_refusal(&self, at: &EventPosition) -> bool {
+        self.met
+            .last()
+            .is_some_and(|known| known.at.to_string() == at.to_string())
+    }
+
     /// Takes the search state for the next session.
     pub(super) fn take_state_for_next_session(
         &mut self,
@@ -352,7 +359,8 @@ impl<S: Sink> Relay<S> {
                 outcome,
                 mut refusals,
             }) if by_record && of_event => {
-                if outcome == RecordOutcome::Published && self.policy.errors.rejected == ErrorPolicy::Halt {
+                let halts = self.policy.errors.rejected == ErrorPolicy::Halt && !self.holds.policies.rejected;
+                if outcome == RecordOutcome::Published && halts {
                     let at = at.to_string();
                     return RelayEnd::Halted(HaltError::Rejected { at, error });
                 }

@@ -19,6 +19,7 @@ use tailpost_sink::{ReturnReason, Sink, poll_reports_once};
 use tokio::sync::watch;
 
 use super::halt::HaltError;
+use super::holds::{FailedEvent, KeptEvent};
 use super::update::{ReachedPoint, RefusedRecord, RelayUpdate};
 use super::{Relay, RelayEnd};
 
@@ -82,7 +83,13 @@ impl<S: Sink> Relay<S> {
         self.notify_listeners_of_progress(&progress);
         if let Some(position) = progress.position {
             failpoint::hit("ack");
-            acked.send_replace(Some(position));
+            let checkpoint = match &mut self.transaction {
+                Some(transaction) => transaction.take_checkpoint_before(progress.counted_before),
+                None => Some(self.holds.checkpoint_at(position, progress.intake)),
+            };
+            if checkpoint.is_some() {
+                acked.send_replace(checkpoint);
+            }
         }
     }
 
@@ -111,6 +118,25 @@ impl<S: Sink> Relay<S> {
         let at = position.as_ref().map(EventPosition::to_string).unwrap_or_default();
         if let Some(RecordOutcome::DeadLettered(_)) = self.window.pending_outcome(seq) {
             return Some(HaltError::DeadLetter { at, error });
+        }
+        // The relay itself takes a slow retry back, and the sink reports that as given up.
+        let sent = self
+            .sent
+            .event(seq)
+            .filter(|sent| !error.is_given_up() || sent.mark.is_retry);
+        if let Some(sent) =
+            sent.filter(|sent| self.holds.policies.rejected || sent.mark.is_retry && error.is_given_up())
+        {
+            let failed = FailedEvent {
+                seq,
+                mark: sent.mark,
+                at: sent.at.clone(),
+                commit_time_us: self.window.commit_time_us(seq).unwrap_or_default(),
+                kept: KeptEvent::Refused(record),
+                refusal: Some(error.clone()),
+            };
+            self.hold_record_in_flight(failed, attempts, &error);
+            return None;
         }
         match (
             self.policy.report_refusal_and_choose_policy(&error),
@@ -161,6 +187,24 @@ impl<S: Sink> Relay<S> {
             (ErrorPolicy::Halt | ErrorPolicy::DeadLetter, ..) => return Some(HaltError::Rejected { at, error }),
         }
         None
+    }
+
+    fn hold_record_in_flight(&mut self, failed: FailedEvent, attempts: u32, error: &DeliveryError) {
+        let seq = failed.seq;
+        self.hold_failed_event(failed);
+        if !self.is_before_halt(seq) {
+            self.sink.try_stop_before(seq);
+            return;
+        }
+        self.set_refused_record_outcome(RefusedRecord {
+            seq,
+            outcome: RecordOutcome::Held,
+            dead_letter: None,
+            attempts,
+            error,
+        });
+        self.sink.hold_refused_record(seq);
+        self.window.acks().report_acked(seq);
     }
 
     fn set_refused_record_outcome(&mut self, refused: RefusedRecord<'_>) {

@@ -4,7 +4,7 @@
 use tailpost_core::failpoint;
 use tailpost_core::record::outgoing::{OutgoingRecord, RecordOutcome};
 use tailpost_core::skip::SkipReason;
-use tailpost_processors::ProcessOutcome;
+use tailpost_processors::{ProcessError, ProcessOutcome};
 use tailpost_sink::{RECORD_OVERHEAD, ReturnReason, ReturnedRecord, Sink};
 
 use super::Relay;
@@ -71,27 +71,12 @@ impl<S: Sink> Relay<S> {
                     let commit_time_us = event.commit_time_us;
                     self.search
                         .start_search_if_at_last_accepted(self.intake.current_position());
-                    self.gates.begin_event(&mut event);
+                    self.gates.begin_event(event.receipt.take());
                     (chain.process(event), commit_time_us)
                 }
             };
-            match processed {
-                Ok(ProcessOutcome::Wait) => return false,
-                Ok(ProcessOutcome::Publish(record)) => {
-                    self.unsent = Some(UnsentRecord::new(OutgoingRecord::Record(record), commit_time_us));
-                }
-                Ok(ProcessOutcome::Skip(reason)) => {
-                    self.intake.count_skipped_event(reason);
-                    if reason == SkipReason::Filtered {
-                        let at = self.intake.current_position();
-                        self.listeners
-                            .notify_listeners(&RelayUpdate::Filtered { at, commit_time_us });
-                    }
-                    if !self.processing.chain.take_was_dropped_for_missing_column() {
-                        self.gates.settle_receipt_of_dropped_event(reason);
-                    }
-                }
-                Err(error) => self.apply_policy_to_process_error(error, commit_time_us),
+            if !self.accept_processed_event(processed, commit_time_us) {
+                return false;
             }
             self.reject_event_if_refused_earlier();
             if self.policy.halted.is_some() {
@@ -101,10 +86,44 @@ impl<S: Sink> Relay<S> {
         true
     }
 
+    /// Prepares the current event's record, or skips the event, or applies its error policy. Returns false if the event waits
+    /// for a schema.
+    #[inline]
+    pub(super) fn accept_processed_event(
+        &mut self,
+        processed: Result<ProcessOutcome, ProcessError>,
+        commit_time_us: i64,
+    ) -> bool {
+        match processed {
+            Ok(ProcessOutcome::Wait) => return false,
+            Ok(ProcessOutcome::Publish(record)) => {
+                self.unsent = Some(UnsentRecord::new(OutgoingRecord::Record(record), commit_time_us));
+            }
+            Ok(ProcessOutcome::Skip(reason)) => {
+                self.intake.count_skipped_event(reason);
+                if reason == SkipReason::Filtered {
+                    let at = self.intake.current_position();
+                    self.listeners
+                        .notify_listeners(&RelayUpdate::Filtered { at, commit_time_us });
+                }
+                if !self.processing.chain.take_was_dropped_for_missing_column() {
+                    self.gates.settle_receipt_of_dropped_event(reason);
+                }
+            }
+            Err(error) => self.apply_policy_to_process_error(error, commit_time_us),
+        }
+        true
+    }
+
     /// Sends a record. Returns false if the record must wait for room and was kept for a later try.
     fn try_send_record(&mut self, mut unsent: UnsentRecord) -> bool {
-        if let OutgoingRecord::DeadLetter(dead_letter) = &mut unsent.outgoing {
-            self.gates.keep_row_of_dead_letter(dead_letter, None);
+        match &mut unsent.outgoing {
+            OutgoingRecord::DeadLetter(dead_letter) => self.gates.keep_row_of_dead_letter(dead_letter, None),
+            // The key is checked this late, because the target can refuse an earlier record while this one waits for room.
+            OutgoingRecord::Record(record) if self.holds.has_events() && !self.may_send_past_holds(record) => {
+                return true;
+            }
+            OutgoingRecord::Record(_) => {}
         }
         let bytes = (unsent.outgoing.byte_len() + unsent.outgoing.record().unencoded_copies_byte_len()) as u64
             + RECORD_OVERHEAD;
@@ -135,6 +154,9 @@ impl<S: Sink> Relay<S> {
         self.window
             .add_sent_record(bytes, commit_time_us, self.last_turn.into_std(), outcome);
         failpoint::hit("send");
+        if self.holds.has_events() {
+            self.note_sent_record_for_holds(seq);
+        }
         if let Some(transaction) = &mut self.transaction {
             transaction.track_added_record(commit_time_us);
         }
@@ -151,11 +173,15 @@ impl<S: Sink> Relay<S> {
     fn notify_listeners_of_next_record(&mut self, unsent: &UnsentRecord) {
         let seq = self.window.next_seq();
         let record = unsent.outgoing.record();
-        let at = self.intake.current_position();
+        let current = self.intake.current_event();
+        let at = current.map(|(at, _)| at);
         let event_id = self.processing.chain.event_id(record);
         // A transaction settles as a whole, so only its first event can be the oldest waiting event.
-        if let (Some(at), false) = (at, self.transaction.as_ref().is_some_and(SinkTransaction::has_records)) {
-            self.sent.push(seq, at.clone(), &record.topic, event_id);
+        if let (Some((at, mark)), false) = (
+            current,
+            self.transaction.as_ref().is_some_and(SinkTransaction::has_records),
+        ) {
+            self.sent.push(seq, (at.clone(), mark), &record.topic, event_id);
         }
         let update = RelayUpdate::Sent(SentRecord {
             seq,
@@ -235,11 +261,13 @@ impl<S: Sink> Relay<S> {
     }
 
     /// Marks a position to resume from. A transactional sink gets it with its next commit.
-    pub(super) fn add_resume_point(&mut self, (mut position, skipped): ResumePoint) {
-        self.processing.chain.exchange_clock_offsets(&mut position);
+    pub(super) fn add_resume_point(&mut self, mut point: ResumePoint) {
+        self.processing.chain.exchange_clock_offsets(&mut point.position);
         match &mut self.transaction {
-            None => self.window.add_resume_point(position, skipped),
-            Some(transaction) => transaction.add_resume_point(position, skipped),
+            None => self
+                .window
+                .add_resume_point(point.position, point.skipped, point.intake),
+            Some(transaction) => transaction.add_resume_point(point),
         }
     }
 

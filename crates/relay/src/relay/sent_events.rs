@@ -9,6 +9,9 @@ use tailpost_core::acks::Seq;
 use tailpost_core::dead_letter::DeadLetter;
 use tailpost_core::position::{Checkpoint, EventPosition};
 use tailpost_facts::WaitingEvent;
+use tailpost_facts::progress::IntakeCount;
+
+use super::holds::EventMark;
 
 /// Event ids are truncated to this many bytes.
 const MAX_ID: usize = 256;
@@ -30,6 +33,7 @@ pub(super) struct SentEvents {
 pub(super) struct SentEvent {
     pub(super) seq: Seq,
     pub(super) at: EventPosition,
+    pub(super) mark: EventMark,
     target: Arc<str>,
     /// Length of the event's id in bytes; 0 if the id is derived from the position.
     id_len: usize,
@@ -44,12 +48,13 @@ impl SentEvents {
         self.batches.push_back((next, end.clone()));
     }
 
-    pub(super) fn push(&mut self, seq: Seq, at: EventPosition, target: &Arc<str>, id: &[u8]) {
+    pub(super) fn push(&mut self, seq: Seq, (at, mark): (EventPosition, EventMark), target: &Arc<str>, id: &[u8]) {
         let id = id.get(..MAX_ID).unwrap_or(id);
         self.ids.extend(id);
         self.events.push_back(SentEvent {
             seq,
             at,
+            mark,
             target: Arc::clone(target),
             id_len: id.len(),
         });
@@ -76,19 +81,24 @@ impl SentEvents {
         }
     }
 
-    /// The position from which the source resumes after the event of [`Self::position`].
-    pub(super) fn position_after(&self, seq: Seq) -> Option<Checkpoint> {
+    /// The position from which the source resumes after the event of [`Self::position`], and the intake up to it. `None` for
+    /// the retry of a held event.
+    pub(super) fn position_after(&self, seq: Seq) -> Option<(Checkpoint, IntakeCount)> {
         let (_, end) = self.batches.iter().rfind(|(first, _)| *first <= seq)?;
-        Some(end.after_event(self.position(seq)?))
+        let event = self.event(seq).filter(|event| !event.mark.is_retry)?;
+        Some((end.after_event(&event.at), event.mark.intake))
     }
 
     /// The position of the event that was sent as `seq`, if it is in flight or is the newest settled event.
     pub(super) fn position(&self, seq: Seq) -> Option<&EventPosition> {
-        let event = match self.events.binary_search_by_key(&seq, |event| event.seq) {
+        self.event(seq).map(|event| &event.at)
+    }
+
+    pub(super) fn event(&self, seq: Seq) -> Option<&SentEvent> {
+        match self.events.binary_search_by_key(&seq, |event| event.seq) {
             Ok(index) => self.events.get(index),
             Err(_) => self.last_settled.as_ref().filter(|event| event.seq == seq),
-        };
-        event.map(|event| &event.at)
+        }
     }
 
     /// Iterates over the events in flight and their descriptions, oldest first.
@@ -150,11 +160,11 @@ mod tests {
         let mut sent = SentEvents::default();
         let topic = Arc::from("orders");
         for (seq, id) in [(0, "first"), (1, "b"), (2, ""), (3, "given back")] {
-            sent.push(Seq(seq), at(seq), &topic, id.as_bytes());
+            sent.push(Seq(seq), (at(seq), EventMark::default()), &topic, id.as_bytes());
         }
         sent.forget_if_last(Seq(3));
         sent.forget_if_last(Seq(3));
-        sent.push(Seq(3), at(3), &topic, &[b'x'; 1000]);
+        sent.push(Seq(3), (at(3), EventMark::default()), &topic, &[b'x'; 1000]);
         sent.forget_before(Seq(1));
         let ids: Vec<String> = sent
             .iter_with_descriptions()
@@ -168,7 +178,7 @@ mod tests {
     #[test]
     fn forgetting_finished_events_keeps_the_position_of_the_last_one() {
         let mut sent = SentEvents::default();
-        (0..4).for_each(|seq| sent.push(Seq(seq), at(seq), &Arc::from("orders"), b""));
+        (0..4).for_each(|seq| sent.push(Seq(seq), (at(seq), EventMark::default()), &Arc::from("orders"), b""));
         sent.forget_before(Seq(2));
         sent.forget_before(Seq(2));
         let known = [0, 1, 2, 3, 4].map(|seq| sent.position(Seq(seq)).cloned());

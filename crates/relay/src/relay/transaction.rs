@@ -1,9 +1,10 @@
 //! Tracks the open transaction of a transactional sink, and decides when the next commit is due.
 
+use std::collections::VecDeque;
 use std::time::Duration;
 
+use tailpost_core::acks::Seq;
 use tailpost_core::position::Checkpoint;
-use tailpost_core::skip::SkipCounts;
 use tokio::time::Instant;
 
 use super::intake::ResumePoint;
@@ -35,8 +36,10 @@ pub(super) struct SinkTransaction {
     /// The latest position that can be committed, and the counts of the events skipped before it.
     reached: Option<ResumePoint>,
     idle_at: Instant,
-    /// A commit that cannot begin until the gates have written.
-    pub(super) held: Option<ResumePoint>,
+    /// A commit that cannot begin until the gates have written, with its checkpoint.
+    pub(super) prepared: Option<(ResumePoint, Checkpoint)>,
+    /// The checkpoints of the commits that are begun and not published, each with the first sequence number after it.
+    pub(super) commits: VecDeque<(Seq, Checkpoint)>,
 }
 
 impl SinkTransaction {
@@ -51,7 +54,8 @@ impl SinkTransaction {
             last_commit_us: 0,
             reached: None,
             idle_at: Instant::now(),
-            held: None,
+            prepared: None,
+            commits: VecDeque::new(),
         }
     }
 
@@ -73,13 +77,20 @@ impl SinkTransaction {
     }
 
     /// Notes a position from which the source can safely resume.
-    pub(super) fn add_resume_point(&mut self, position: Checkpoint, skipped: SkipCounts) {
-        let mut skips = match self.reached.take() {
-            Some((_, skips)) => skips,
-            None => SkipCounts::default(),
-        };
-        skips.merge(skipped);
-        self.reached = Some((position, skips));
+    pub(super) fn add_resume_point(&mut self, mut point: ResumePoint) {
+        if let Some(earlier) = self.reached.take() {
+            point.skipped.merge(earlier.skipped);
+        }
+        self.reached = Some(point);
+    }
+
+    /// Takes the checkpoint of the last commit that ends at or before `next`.
+    pub(super) fn take_checkpoint_before(&mut self, next: Seq) -> Option<Checkpoint> {
+        let count = self.commits.partition_point(|(after, _)| *after <= next);
+        self.commits
+            .drain(..count)
+            .next_back()
+            .map(|(_, checkpoint)| checkpoint)
     }
 
     pub(super) fn has_records(&self) -> bool {
@@ -87,7 +98,7 @@ impl SinkTransaction {
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.due.is_none() && self.reached.is_none() && self.held.is_none()
+        self.due.is_none() && self.reached.is_none() && self.prepared.is_none()
     }
 
     /// When to commit if no events are waiting. Fresh events are committed at once. Events older than the commit
@@ -117,13 +128,13 @@ impl SinkTransaction {
     /// Takes the position and skip counts to commit: `inside` (a position within the current batch) if given, otherwise
     /// the last boundary.
     pub(super) fn take_resume_point_to_commit(&mut self, inside: Option<ResumePoint>) -> Option<ResumePoint> {
-        if let Some((position, skipped)) = inside {
-            self.add_resume_point(position, skipped);
+        if let Some(point) = inside {
+            self.add_resume_point(point);
         }
-        let (position, skipped) = self.reached.take()?;
+        let point = self.reached.take()?;
         self.due = None;
         self.idle_at = Instant::now() + IDLE_INTERVAL;
-        Some((position, skipped))
+        Some(point)
     }
 }
 

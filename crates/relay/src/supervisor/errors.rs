@@ -101,6 +101,9 @@ pub(super) enum SessionError {
     #[error("fewer than {size} of {of} sinks acknowledged a batch of events, and `commit_policy` requires that many")]
     #[retry]
     NoQuorum { size: usize, of: usize },
+    #[error("held events are released, and the log must be read again for them")]
+    #[retry]
+    ReadAgain,
 }
 
 impl SessionError {
@@ -110,7 +113,7 @@ impl SessionError {
         match self {
             Self::Sink(error) => error.is_transient(),
             Self::Checkpoint(error) => error.is_fenced(),
-            Self::Source(_) | Self::Suspended { .. } | Self::NoQuorum { .. } => true,
+            Self::Source(_) | Self::Suspended { .. } | Self::NoQuorum { .. } | Self::ReadAgain => true,
         }
     }
 
@@ -118,7 +121,7 @@ impl SessionError {
         match self {
             Self::Sink(error) => error.is_fenced(),
             Self::Checkpoint(error) => error.is_fenced(),
-            Self::Source(_) | Self::Suspended { .. } | Self::NoQuorum { .. } => false,
+            Self::Source(_) | Self::Suspended { .. } | Self::NoQuorum { .. } | Self::ReadAgain => false,
         }
     }
 
@@ -126,7 +129,7 @@ impl SessionError {
         match self {
             Self::Sink(_) | Self::NoQuorum { .. } => PipelinePart::Sink,
             Self::Checkpoint(_) => PipelinePart::Checkpoint,
-            Self::Source(_) | Self::Suspended { .. } => PipelinePart::Pipeline,
+            Self::Source(_) | Self::Suspended { .. } | Self::ReadAgain => PipelinePart::Pipeline,
         }
     }
 }
@@ -139,6 +142,7 @@ impl From<SessionError> for PipelineError {
             SessionError::Source(error) => Self::Source(error),
             SessionError::Suspended { seconds } => Self::Suspended { seconds },
             SessionError::NoQuorum { size, of } => Self::NoQuorum { size, of },
+            SessionError::ReadAgain => unreachable!("a release ends no pipeline"),
         }
     }
 }

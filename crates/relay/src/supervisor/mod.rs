@@ -106,6 +106,8 @@ impl<P: PartsFactory> Supervisor<P> {
             carry_over = next;
             let error = match error {
                 None => return Ok(()),
+                Some(SessionError::ReadAgain) if self.stop.is_cancelled() => return Ok(()),
+                Some(SessionError::ReadAgain) => continue,
                 Some(error) if self.should_restart_session(&error) && !self.stop.is_cancelled() => error,
                 // Treat this failure like an expired drain timeout.
                 Some(error) if error.allows_clean_stop() => {

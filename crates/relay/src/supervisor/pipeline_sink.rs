@@ -9,10 +9,11 @@ use tailpost_processors::DeadLetterBuilder;
 use tailpost_sink::{KafkaSinkError, SinkError};
 use tailpost_stores::audit::AuditHandle;
 use tailpost_stores::checkpoints::CheckpointStore;
+use tailpost_stores::dead_letters::given_up::with_store_for_held_events;
 
 use super::parts::PartsFactory;
 use crate::relay::window::InFlightWindow;
-use crate::relay::{RefusalSearchState, RelayParts};
+use crate::relay::{Holds, RefusalSearchState, RelayParts};
 
 /// The settings and handles of one sink.
 #[derive(Debug, Clone)]
@@ -95,7 +96,7 @@ impl PipelineSink {
         let pipeline = &self.pipeline;
         RelayParts {
             chain: parts.create_processor_chain(pipeline),
-            dead_letters: DeadLetterBuilder::new(pipeline),
+            dead_letters: DeadLetterBuilder::new(with_store_for_held_events(pipeline).as_ref().unwrap_or(pipeline)),
             only_prints_dead_letters: !P::Store::IS_DURABLE,
             sink,
             audit_sender: audit.open_sender(pipeline.sink.id(), window.acks()),
@@ -103,6 +104,7 @@ impl PipelineSink {
             sequences: parts.sequence_numbers(),
             window,
             policies: pipeline.errors,
+            holds: Holds::new(pipeline, None),
             delivery: pipeline.delivery,
             handles: Arc::clone(&self.handles),
             search_state,

@@ -20,7 +20,7 @@ use super::session::{RequiredSink, SessionSignals};
 use super::several_sinks::fan_out::{FanOut, ProgressCombiner};
 use super::several_sinks::optional_sink::{OptionalSink, OptionalSinkEnd, OptionalSinkError};
 use super::several_sinks::sink_progress::SinkIndex;
-use crate::relay::{RefusalSearchState, Relay, RelayEnd, RelayOutcome, RelayParts};
+use crate::relay::{Holds, RefusalSearchState, Relay, RelayEnd, RelayOutcome, RelayParts};
 
 /// The longest time that a stopping pipeline waits for its optional sinks.
 const OPTIONAL_DRAIN: Duration = Duration::from_secs(5);
@@ -55,7 +55,7 @@ impl<P: PartsFactory> Supervisor<P> {
         required: Vec<RequiredSink<P::Sink>>,
         mut search_state: Vec<RefusalSearchState>,
         (batches, acked): (mpsc::Receiver<LogBatch>, watch::Sender<Option<Checkpoint>>),
-        is_shared: bool,
+        (from, is_shared): (Option<&Checkpoint>, bool),
         signals: &SessionSignals,
     ) -> Relays {
         let mut relays = Relays {
@@ -73,7 +73,7 @@ impl<P: PartsFactory> Supervisor<P> {
             let sink_index = required.sink_index;
             (
                 sink_index,
-                self.build_required_relay(required, mem::take(&mut search_state[sink_index]), is_shared),
+                self.build_required_relay(required, mem::take(&mut search_state[sink_index]), from, is_shared),
             )
         });
         let mut required = required.collect::<Vec<_>>().into_iter().peekable();
@@ -136,6 +136,7 @@ impl<P: PartsFactory> Supervisor<P> {
         &self,
         required: RequiredSink<P::Sink>,
         search_state: RefusalSearchState,
+        from: Option<&Checkpoint>,
         is_shared: bool,
     ) -> Relay<P::Sink> {
         let configured = &self.sinks[required.sink_index];
@@ -144,6 +145,7 @@ impl<P: PartsFactory> Supervisor<P> {
         Relay::new(RelayParts {
             counted: configured.handles.counts.totals().events_to_reread_on_restart(),
             is_only_sink: self.sinks.len() == 1,
+            holds: Holds::new(&self.pipeline, from),
             ..configured.build_relay_parts(
                 &*self.parts,
                 &self.audit,

@@ -120,7 +120,7 @@ impl<P: PartsFactory> Supervisor<P> {
             required,
             carry_over.search_state,
             (source.batches, acked),
-            is_shared,
+            (carry_over.from.as_ref(), is_shared),
             &signals,
         );
         let drain_timeout = self.pipeline.delivery.drain_timeout;
@@ -155,7 +155,7 @@ impl<P: PartsFactory> Supervisor<P> {
         let (confirmed, to_confirm) = watch::channel(None);
         self.handles.begin_session(from.map(|from| &from.position));
         let log = LogChannel {
-            batches: BatchSender::new(batch_sender, from.cloned())
+            batches: BatchSender::new(batch_sender, from.map(Checkpoint::without_frontier))
                 .with_handle(SourceHandle::new(Arc::clone(&self.handles)))
                 .with_shared_read_ahead(self.parts.read_ahead()),
             confirmed: to_confirm,
@@ -281,6 +281,7 @@ impl<P: PartsFactory> Supervisor<P> {
                     failed.push(SessionError::from(self.error_with_sink_name(sink_index, error)));
                 }
                 RelayEnd::Suspended { seconds } => failed.push(SessionError::Suspended { seconds }),
+                RelayEnd::ReadAgain => failed.push(SessionError::ReadAgain),
                 RelayEnd::Drained | RelayEnd::Abandoned => {}
             }
         }

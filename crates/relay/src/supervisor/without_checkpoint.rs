@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use tailpost_config::Pipeline;
+use tailpost_config::{HoldPolicies, Pipeline};
 use tailpost_core::position::Checkpoint;
 use tailpost_facts::PipelineHandles;
 use tailpost_stores::checkpoints::{CheckpointError, CheckpointStore};
@@ -14,11 +14,13 @@ use super::{PipelineError, Supervisor};
 /// Runs a pipeline that has no audit log, and whose parts store no position. With `once`, it ends at the end of the log.
 pub async fn run_without_checkpoint(
     parts: impl PartsFactory<Store = NullCheckpointStore>,
-    pipeline: Pipeline,
+    mut pipeline: Pipeline,
     handles: &Arc<PipelineHandles>,
     once: bool,
     stop: CancellationToken,
 ) -> Result<(), PipelineError> {
+    // Only a checkpoint keeps a held event in the log.
+    pipeline.holds = HoldPolicies::default();
     let supervisor = Supervisor {
         once,
         ..Supervisor::new(parts, pipeline, handles, stop)
@@ -33,7 +35,7 @@ impl CheckpointStore for NullCheckpointStore {
     const IS_DURABLE: bool = false;
 
     async fn load(&mut self) -> Result<Option<Checkpoint>, CheckpointError> {
-        Ok(self.0.clone())
+        Ok(self.0.as_ref().map(Checkpoint::without_frontier))
     }
 
     async fn save(&mut self, _position: &Checkpoint) -> Result<(), CheckpointError> {

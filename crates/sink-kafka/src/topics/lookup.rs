@@ -48,13 +48,15 @@ pub enum UnknownTopicPolicy {
     Wait,
     /// The record is rejected, unless it is for the topic `except`: a dead letter waits for the dead-letter topic.
     Reject { except: Option<String> },
+    /// Like `Reject`, but the first such answer counts. Other keys must not wait, and a hold ends by itself.
+    Hold { except: Option<String> },
 }
 
 impl UnknownTopicPolicy {
     fn rejects_records_for_topic(&self, topic: &str) -> bool {
         match self {
             Self::Wait => false,
-            Self::Reject { except } => except.as_deref() != Some(topic),
+            Self::Reject { except } | Self::Hold { except } => except.as_deref() != Some(topic),
         }
     }
 }
@@ -66,6 +68,8 @@ pub(super) struct TopicLookup {
     pub(super) unknown: UnknownTopicPolicy,
     pub(super) needed: Arc<str>,
     pub(super) is_for_dead_letters: bool,
+    /// How to create the needed topic; `None` if tailpost must not create it.
+    pub(super) creation: Option<config::CreateTopics>,
     /// The age of the record that waits.
     pub(super) record_age: Duration,
     /// Whether the last look-up of `needed` did not find it.
@@ -123,7 +127,7 @@ impl TopicLookup {
 
     /// Returns whether `create_topics` has created the topic.
     fn create_needed_topic_if_missing(&self, client: &Client) -> Result<bool, KafkaLookupError> {
-        let Some(wanted) = self.kafka.create_topics else {
+        let Some(wanted) = self.creation else {
             return Ok(false);
         };
         let name = &*self.needed;

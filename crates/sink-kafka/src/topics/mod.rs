@@ -80,10 +80,18 @@ struct NeededTopic {
     task: Option<JoinHandle<Result<LookupResults, KafkaLookupError>>>,
 }
 
+/// The topic of the dead letters.
+#[derive(Debug, Clone)]
+pub struct DeadLetterTopic {
+    pub name: String,
+    /// Whether the topic is created even without `create_topics`, because the pipeline file does not name it.
+    pub is_always_created: bool,
+}
+
 pub(crate) struct TopicCatalog {
     kafka: Arc<config::KafkaConfig>,
     unknown: UnknownTopicPolicy,
-    dead_letter_topic: Option<String>,
+    dead_letter_topic: Option<DeadLetterTopic>,
     known: HashMap<Arc<str>, KnownTopic>,
     missing: HashMap<Arc<str>, MissingTopic>,
     /// The topics of the events that follow, and those that have rejected a record since their last look-up.
@@ -100,7 +108,7 @@ impl TopicCatalog {
     pub(crate) fn new(
         kafka: &Arc<config::KafkaConfig>,
         unknown: UnknownTopicPolicy,
-        dead_letter_topic: Option<String>,
+        dead_letter_topic: Option<DeadLetterTopic>,
         remembered: LastSessionTopics,
     ) -> Self {
         let refresh_ms =
@@ -204,7 +212,11 @@ impl TopicCatalog {
             return Ok(());
         };
         let results = ended.map_err(|panic| unavailable_error(panic.to_string().into()))?;
-        match results.and_then(|results| require_lasting_answer(&needed.name, results, producer.context().answers())) {
+        let results = results.and_then(|results| match self.unknown {
+            UnknownTopicPolicy::Hold { .. } => Ok(results),
+            _ => require_lasting_answer(&needed.name, results, producer.context().answers()),
+        });
+        match results {
             Ok(results) => {
                 producer.context().set_wait_reason(None);
                 if let Some(broker) = results.broker {
@@ -243,12 +255,23 @@ impl TopicCatalog {
         let others: HashSet<_> = all.filter(|name| *name != needed.name).take(MAX_AT_ONCE).collect();
         // A look-up that fails must not lose them.
         self.wanted.clone_from(&others);
+        let of_dead_letters = self
+            .dead_letter_topic
+            .as_ref()
+            .filter(|topic| *topic.name == *needed.name);
+        let own_creation = of_dead_letters
+            .filter(|topic| topic.is_always_created)
+            .map(|_| config::CreateTopics {
+                partitions: 1,
+                replication_factor: -1,
+            });
         TopicLookup {
             producer: Arc::clone(producer),
             kafka: Arc::clone(&self.kafka),
             unknown: self.unknown.clone(),
             needed: Arc::clone(&needed.name),
-            is_for_dead_letters: self.dead_letter_topic.as_deref() == Some(&*needed.name),
+            is_for_dead_letters: of_dead_letters.is_some(),
+            creation: self.kafka.create_topics.or(own_creation),
             record_age: Duration::from_millis(
                 u64::try_from(now_ms.saturating_sub(needed.record_timestamp_ms)).unwrap_or(0),
             ),

@@ -43,6 +43,8 @@ pub(super) enum DispatchCommand {
     Item(QueuedRecord),
     /// The refused record with this sequence number has been stored as a dead letter or skipped.
     Released(Seq),
+    /// The refused record is held, and so are the later records of its ordering key.
+    Held(Seq),
     /// An operator gave this record up.
     Withdrawn(Seq),
     /// The pipeline halts at this record.
@@ -54,6 +56,7 @@ pub(super) enum DispatchCommand {
 struct RefusedJob {
     job: DeliveryJob,
     open: Vec<Seq>,
+    error: DeliveryError,
 }
 
 /// The task that sends and retries a sink's requests.
@@ -188,6 +191,10 @@ impl<C: TargetClient> Dispatcher<C> {
             DispatchCommand::Withdrawn(seq) => return self.cancel_record(seq),
             DispatchCommand::StopBefore(seq) => return self.stop_before(seq),
             DispatchCommand::Released(seq) => seq,
+            DispatchCommand::Held(seq) => {
+                self.refuse_records_behind(seq);
+                seq
+            }
         };
         let Some(index) = self.refused.iter().position(|refused| refused.open.contains(&seq)) else {
             return;
@@ -196,6 +203,22 @@ impl<C: TargetClient> Dispatcher<C> {
         open.retain(|other| *other != seq);
         if open.is_empty() {
             self.queues.finish_job(self.refused.swap_remove(index).job);
+        }
+    }
+
+    fn refuse_records_behind(&mut self, seq: Seq) {
+        let Some(refused) = self.refused.iter().find(|refused| refused.open.contains(&seq)) else {
+            return;
+        };
+        for item in self.queues.take_records_behind(&refused.job) {
+            self.withdrawn.remove(&item.seq);
+            self.acks.report_refused(RefusalReport {
+                seq: item.seq,
+                record: item.record,
+                error: refused.error.clone(),
+                attempts: item.attempts,
+                said: String::new(),
+            });
         }
     }
 
@@ -609,17 +632,18 @@ impl<C: TargetClient> Dispatcher<C> {
 
     fn report_job_refused(&mut self, mut job: DeliveryJob, why: Diagnosis, said: String, fault: RecordFault) {
         let open = job.items.iter().map(|item| item.seq).collect();
+        let error = DeliveryError::new(DeliveryErrorKind::Record(fault), why);
         for item in std::mem::take(&mut job.items) {
             self.withdrawn.remove(&item.seq);
             self.acks.report_refused(RefusalReport {
                 seq: item.seq,
                 record: item.record,
-                error: DeliveryError::new(DeliveryErrorKind::Record(fault), why.clone()),
+                error: error.clone(),
                 attempts: job.attempts,
                 said: said.clone(),
             });
         }
-        self.refused.push(RefusedJob { job, open });
+        self.refused.push(RefusedJob { job, open, error });
     }
 }
 

@@ -136,6 +136,10 @@ impl Sink for EngineSink {
         let _ = self.given.send(DispatchCommand::Released(seq));
     }
 
+    fn hold_refused_record(&mut self, seq: Seq) {
+        let _ = self.given.send(DispatchCommand::Held(seq));
+    }
+
     fn try_cancel_record(&mut self, seq: Seq) -> bool {
         let _ = self.given.send(DispatchCommand::Withdrawn(seq));
         true

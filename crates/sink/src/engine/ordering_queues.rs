@@ -301,6 +301,20 @@ impl OrderingQueues {
         Some(job)
     }
 
+    /// Empties the ordering queues that the job blocks.
+    pub(super) fn take_records_behind(&mut self, job: &DeliveryJob) -> Vec<QueuedRecord> {
+        let mut records = Vec::new();
+        for key in &job.queues {
+            records.extend(
+                self.queues
+                    .get_mut(key)
+                    .into_iter()
+                    .flat_map(|queue| queue.items.drain(..)),
+            );
+        }
+        records
+    }
+
     /// Unblocks the job's ordering queues after its events are settled.
     pub(super) fn finish_job(&mut self, job: DeliveryJob) {
         for key in job.queues {

@@ -535,6 +535,7 @@ impl BinlogStream {
 }
 
 /// The result of trying to send a batch to the relay.
+#[expect(clippy::large_enum_variant, reason = "it is only returned, and never stored")]
 enum BinlogSendOutcome {
     Done,
     /// The stream was stopped first, so the batch will be read again at the next start.

@@ -536,6 +536,7 @@ impl WalStream {
 }
 
 /// The outcome of sending a batch to the relay.
+#[expect(clippy::large_enum_variant, reason = "it is only returned, and never stored")]
 enum BatchSendOutcome {
     Done,
     /// The pipeline was stopped before the batch was sent. Its events will be read again.

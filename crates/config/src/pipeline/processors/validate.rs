@@ -60,6 +60,10 @@ pub enum SchemaStorage {
 }
 
 impl ProcessorConfig {
+    pub(crate) fn has_stateful_rule(&self) -> bool {
+        matches!(self, Self::Validate(validate) if validate.sequence.is_some() || validate.unique.is_some())
+    }
+
     /// The registry of a `validate` processor.
     pub(crate) fn schema_registry(&self) -> Option<&Arc<SchemaRegistry>> {
         let Self::Validate(validate) = self else { return None };

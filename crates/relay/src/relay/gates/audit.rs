@@ -177,7 +177,12 @@ impl AuditGate {
 
     /// Updates the audit entry of a sent record that the target refused.
     fn mark_entry_refused(&mut self, refused: &RefusedRecord<'_>) {
-        if let (Some(outcome), Some(entry)) = (audit_outcome(refused.outcome), self.draft_entry_mut(refused.seq)) {
+        if refused.outcome == RecordOutcome::Held {
+            // The event gets its line when it is settled.
+            self.drafts
+                .retain(|draft| !(draft.is_sent && draft.seq == refused.seq.0));
+        } else if let (Some(outcome), Some(entry)) = (audit_outcome(refused.outcome), self.draft_entry_mut(refused.seq))
+        {
             entry.outcome = outcome;
             entry.attempts = refused.attempts;
             entry.last_error = Some(refused.error.diagnosis().line());
@@ -310,12 +315,12 @@ fn set_entry_time_if_unset(entry: &mut AuditEntry, now: SystemTime) {
     }
 }
 
-/// The outcome to write to the audit log; `None` for a position record, which is not an event.
+/// The outcome to write to the audit log; `None` for a held event, and for a position record.
 fn audit_outcome(outcome: RecordOutcome) -> Option<AuditOutcome> {
     match outcome {
         RecordOutcome::Published => Some(AuditOutcome::Published),
         RecordOutcome::DeadLettered(reason) => Some(AuditOutcome::DeadLettered(reason)),
         RecordOutcome::Skipped(reason) => Some(AuditOutcome::Skipped(reason)),
-        RecordOutcome::Position => None,
+        RecordOutcome::Held | RecordOutcome::Position => None,
     }
 }

@@ -13,8 +13,8 @@ use audit::AuditGate;
 use receipts::ReceiptGate;
 use tailpost_core::acks::Seq;
 use tailpost_core::dead_letter::DeadLetter;
-use tailpost_core::event::ChangeEvent;
 use tailpost_core::position::Checkpoint;
+use tailpost_core::receipt::DeliveryReceipt;
 use tailpost_core::skip::SkipReason;
 use tailpost_facts::progress::WatermarkProgress;
 use tailpost_stores::audit::AuditSender;
@@ -62,10 +62,16 @@ impl Gates {
     }
 
     /// Called before an event goes to the processors.
-    pub(super) fn begin_event(&mut self, event: &mut ChangeEvent) {
+    pub(super) fn begin_event(&mut self, receipt: Option<Arc<DeliveryReceipt>>) {
         if let Some(receipts) = &mut self.receipts {
-            receipts.begin_event(event.receipt.take());
+            receipts.begin_event(receipt);
         }
+    }
+
+    /// Takes the receipt of a held event back, so that its row is neither marked nor deleted. `seq` is the event's record in
+    /// flight; `None` for the current event.
+    pub(super) fn take_receipt(&mut self, seq: Option<Seq>) -> Option<Arc<DeliveryReceipt>> {
+        self.receipts.as_mut()?.take_receipt(seq)
     }
 
     /// Called when a processor drops the current event.

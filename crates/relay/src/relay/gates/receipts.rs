@@ -41,6 +41,14 @@ impl ReceiptGate {
         self.current = receipt.map(|receipt| (receipt, RowOutcome::Acknowledged));
     }
 
+    pub(super) fn take_receipt(&mut self, seq: Option<Seq>) -> Option<Arc<DeliveryReceipt>> {
+        let (receipt, _) = match seq {
+            Some(seq) => self.in_flight.remove(self.index_of(seq)?)?.1,
+            None => self.current.take()?,
+        };
+        Some(receipt)
+    }
+
     pub(super) fn track_receipts_from_update(&mut self, update: &RelayUpdate<'_>) {
         match update {
             RelayUpdate::Sent(sent) => {

@@ -159,6 +159,7 @@ fn end_send_span(tracer: &Tracer, OpenSendSpan { outcome, mut span, .. }: OpenSe
     span.end = SystemTime::now();
     span.error = match outcome {
         RecordOutcome::Published | RecordOutcome::Position => None,
+        RecordOutcome::Held => Some("held"),
         RecordOutcome::DeadLettered(reason) => Some(reason.label()),
         RecordOutcome::Skipped(reason) => Some(reason.label()),
     };

@@ -267,6 +267,7 @@ fn start_with(
         sink: sink.clone(),
         window,
         policies: pipeline.errors,
+        holds: Holds::new(pipeline, None),
         delivery: pipeline.delivery,
         handles: Arc::clone(&handles),
         notes: None,
@@ -322,7 +323,7 @@ fn event(number: u64, valid: bool) -> ChangeEvent {
 }
 
 /// A batch of these events that ends the transaction.
-fn batch(numbers: std::ops::RangeInclusive<u64>, invalid: Option<u64>) -> LogBatch {
+pub(super) fn batch(numbers: std::ops::RangeInclusive<u64>, invalid: Option<u64>) -> LogBatch {
     LogBatch {
         events: numbers.map(|number| event(number, Some(number) != invalid)).collect(),
         skipped: SkipCounts::default(),

@@ -18,7 +18,7 @@ use tailpost_core::acks::{Acks, DeliveryFailure, FailedAttemptReport, RefusalRep
 use tailpost_core::position::Checkpoint;
 use tailpost_core::record::outgoing::RecordOutcome;
 use tailpost_core::skip::SkipCounts;
-use tailpost_facts::progress::{SettledCounts, WatermarkProgress};
+use tailpost_facts::progress::{IntakeCount, SettledCounts, WatermarkProgress};
 use tokio::time::sleep;
 
 /// With this many unacknowledged records, the relay lets delivery reports accumulate instead of waking for each.
@@ -115,7 +115,10 @@ impl WindowEntry {
     #[inline]
     fn record_latencies_once(&mut self, window_us: u64, now_us: i64, progress: &mut WatermarkProgress) {
         if mem::replace(&mut self.is_timed, true)
-            || matches!(self.outcome, RecordOutcome::Position | RecordOutcome::Skipped(_))
+            || matches!(
+                self.outcome,
+                RecordOutcome::Position | RecordOutcome::Skipped(_) | RecordOutcome::Held
+            )
         {
             return;
         }
@@ -132,6 +135,7 @@ struct Boundary {
     upto: u64,
     position: Checkpoint,
     skipped: SkipCounts,
+    intake: IntakeCount,
 }
 
 impl InFlightWindow {
@@ -191,29 +195,31 @@ impl InFlightWindow {
 
     /// Marks a position to resume from. It is reached, and `skipped` is counted, once all records sent so far are
     /// settled.
-    pub fn add_resume_point(&mut self, position: Checkpoint, skipped: SkipCounts) {
+    pub fn add_resume_point(&mut self, position: Checkpoint, skipped: SkipCounts, intake: IntakeCount) {
         match self.boundaries.back_mut() {
             // No record was sent since the previous boundary, so merge the two boundaries.
             Some(last) if last.upto == self.next => {
-                last.position = position;
+                (last.position, last.intake) = (position, intake);
                 last.skipped.merge(skipped);
             }
             _ => self.boundaries.push_back(Boundary {
                 upto: self.next,
                 position,
                 skipped,
+                intake,
             }),
         }
     }
 
     /// Marks a position directly after the last settled record. It takes the skip counts of the rest of its batch,
     /// because a session that resumes there may not see those events again.
-    pub(crate) fn add_resume_point_at_watermark(&mut self, position: Checkpoint) {
+    pub(crate) fn add_resume_point_at_watermark(&mut self, position: Checkpoint, intake: IntakeCount) {
         let skipped = self.boundaries.front_mut().map(|next| mem::take(&mut next.skipped));
         self.boundaries.push_front(Boundary {
             upto: self.low,
             position,
             skipped: skipped.unwrap_or_default(),
+            intake,
         });
     }
 
@@ -273,7 +279,7 @@ impl InFlightWindow {
             };
             progress.settled.merge(mem::take(&mut self.uncounted));
             progress.settled.skipped.merge(boundary.skipped);
-            progress.position = Some(boundary.position);
+            (progress.position, progress.intake) = (Some(boundary.position), boundary.intake);
             progress.counted_before = Seq(boundary.upto);
             self.reached = boundary.upto;
         }
@@ -299,6 +305,12 @@ impl InFlightWindow {
     pub(crate) fn pending_outcome(&self, seq: Seq) -> Option<RecordOutcome> {
         let index = usize::try_from(seq.0.checked_sub(self.low)?).ok()?;
         self.entries.get(index).map(|entry| entry.outcome)
+    }
+
+    /// The commit time of a record's event, in microseconds since 1970; `None` if it is already settled or was never sent.
+    pub(crate) fn commit_time_us(&self, seq: Seq) -> Option<i64> {
+        let index = usize::try_from(seq.0.checked_sub(self.low)?).ok()?;
+        self.entries.get(index).map(|entry| entry.commit_time_us)
     }
 
     /// Whether this record's outcome is final, even if earlier records are still pending.

@@ -46,7 +46,7 @@ fn the_position_advances_to_a_batch_end_once_all_earlier_records_are_acknowledge
     for _ in 0..3 {
         window.add_sent_record(1, 0, Instant::now(), RecordOutcome::Published);
     }
-    window.add_resume_point(position(30), SkipCounts::default());
+    window.add_resume_point(position(30), SkipCounts::default(), Default::default());
     let acks = window.acks();
     acks.report_acked(Seq(2));
     acks.report_acked(Seq(0));
@@ -61,8 +61,16 @@ fn the_position_advances_to_a_batch_end_once_all_earlier_records_are_acknowledge
 #[test]
 fn a_batch_of_only_skipped_events_advances_the_position_at_once_and_counts_the_skips() {
     let mut window = window(10, 100);
-    window.add_resume_point(position(1), SkipCounts::from([(SkipReason::ForeignPrefix, 2)]));
-    window.add_resume_point(position(2), SkipCounts::from([(SkipReason::ForeignPrefix, 3)]));
+    window.add_resume_point(
+        position(1),
+        SkipCounts::from([(SkipReason::ForeignPrefix, 2)]),
+        Default::default(),
+    );
+    window.add_resume_point(
+        position(2),
+        SkipCounts::from([(SkipReason::ForeignPrefix, 3)]),
+        Default::default(),
+    );
     let progress = advanced(&mut window);
     assert_eq!(progress.position, Some(position(2)));
     assert_eq!(
@@ -76,7 +84,7 @@ fn the_position_does_not_advance_past_a_failed_record() {
     let mut window = window(10, 100);
     for base in 0..2 {
         window.add_sent_record(1, 0, Instant::now(), RecordOutcome::Published);
-        window.add_resume_point(position(base), SkipCounts::default());
+        window.add_resume_point(position(base), SkipCounts::default(), Default::default());
     }
     let error = DeliveryError::new(DeliveryErrorKind::Unavailable, "gone".to_owned());
     window.acks().report_failed(Seq(0), error.clone());
@@ -100,7 +108,7 @@ fn the_checkpoint_record_can_still_be_sent_when_the_in_flight_limit_is_reached()
     }
     let mark = window.next_seq();
     window.add_sent_record(0, i64::MAX, Instant::now(), RecordOutcome::Position);
-    window.add_resume_point(position(1), SkipCounts::default());
+    window.add_resume_point(position(1), SkipCounts::default(), Default::default());
     let acks = window.acks();
     acks.report_acked(mark);
     acks.report_committed_through(mark);
@@ -130,7 +138,7 @@ fn an_acknowledged_record_frees_capacity_but_counts_as_published_only_after_its_
     acks.report_acked(Seq(1));
     advanced(&mut window);
     assert!(!window.has_room(1) && window.needs_commit(), "three are uncommitted");
-    window.add_resume_point(position(1), SkipCounts::default());
+    window.add_resume_point(position(1), SkipCounts::default(), Default::default());
     acks.report_committed_through(Seq(2));
     assert_eq!(
         advanced(&mut window).settled,
@@ -200,7 +208,7 @@ proptest! {
                 }
                 1 => {
                     boundaries.push((window.next, number as u64));
-                    window.add_resume_point(position(number as u64), SkipCounts::default());
+                    window.add_resume_point(position(number as u64), SkipCounts::default(), Default::default());
                 }
                 2 if !waiting.is_empty() => {
                     let seq = waiting.swap_remove(pick.index(waiting.len()));

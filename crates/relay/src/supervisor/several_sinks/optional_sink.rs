@@ -188,7 +188,7 @@ impl<P: PartsFactory> OptionalSink<P> {
             self.search_state = Some(search_state);
         }
         match end {
-            RelayEnd::Drained | RelayEnd::Abandoned => Ok(()),
+            RelayEnd::Drained | RelayEnd::Abandoned | RelayEnd::ReadAgain => Ok(()),
             RelayEnd::SinkFailed(error) => Err(self.configured.make_runtime_denial_retryable_if_allowed(error).into()),
             RelayEnd::Halted(halt) => Err(OptionalSinkError::Halted(halt)),
             RelayEnd::Suspended { seconds } => Err(OptionalSinkError::Suspended { seconds }),

@@ -85,12 +85,11 @@ impl World {
                 self.append(&items);
             }
         }
-        let log = Arc::clone(&self.log);
         let result = |item: &Item| match outcome {
             BatchOutcome::Delivered => None,
             BatchOutcome::DeliveredAndFailed | BatchOutcome::Lost => Some(DeliveryErrorKind::Unavailable),
             BatchOutcome::Fenced => Some(DeliveryErrorKind::Fenced),
-            BatchOutcome::Refused { told: true } if log.changes()[item.number].kind != Kind::Refused => {
+            BatchOutcome::Refused { told: true } if self.log.changes()[item.number].kind != Kind::Refused => {
                 Some(DeliveryErrorKind::Unavailable)
             }
             BatchOutcome::Refused { .. } => Some(DeliveryErrorKind::Record(RecordFault::Refused)),
@@ -111,6 +110,13 @@ impl World {
         let once = self.is_exactly_once();
         for item in items {
             let log = Arc::clone(&self.log);
+            let (earlier, key) = (&log.changes()[..item.number], log.changes()[item.number].key);
+            let is_held = earlier
+                .iter()
+                .any(|change| change.key == key && change.kind == Kind::Invalid);
+            if is_held && self.scenario.holds() && !self.is_repaired {
+                self.violate(format!("change {} overtakes a held change of its key", item.number));
+            }
             if let Err(broken) = self.rules.durable(&log, item.number, item.topic, once) {
                 self.violate(broken);
             }

@@ -23,6 +23,7 @@ use super::parts::{Place, SimulatedParts};
 use super::rules::policy;
 use super::scenario::Scenario;
 use super::world::{Action, Event, Millis, ProcessId, ProcessState, Shared, World};
+use crate::relay::{HaltError, HoldObstacle};
 use crate::supervisor::pipeline_sink::PipelineSink;
 use crate::supervisor::{PipelineError, Supervisor};
 
@@ -125,6 +126,7 @@ impl Process {
         let id = {
             let mut world = shared.lock();
             pipeline.errors = world.policies;
+            pipeline.holds.invalid &= !world.is_repaired;
             let id = ProcessId(world.processes.len());
             world.note(format_args!("process {} starts on host {host}", id.0));
             world.processes.push(ProcessState {
@@ -282,6 +284,14 @@ impl Driver {
         match ended {
             Ok(()) if process.stopping => {}
             Ok(()) => return Err("a process ended that nobody asked to".to_owned()),
+            // Without a checkpoint, no event can be held.
+            Err(PipelineError::Halted(HaltError::NotHeld {
+                obstacle: HoldObstacle::NoCheckpoint,
+                ..
+            })) => self.act(Action::Repair),
+            Err(PipelineError::Halted(halt)) if self.scenario.holds() => {
+                return Err(format!("halted instead of holding: {}", halt.diagnosis().line()));
+            }
             Err(PipelineError::Halted(halt)) => self.mend(process.id, &halt.diagnosis().line())?,
             Err(error) if self.is_excused(process, &error) => {}
             Err(error) => return Err(format!("a process gave up: {}", error.diagnosis().line())),
@@ -393,6 +403,23 @@ impl Driver {
                         .note(format_args!("process {} is asked to end", process.id.0));
                     (process.stopping, process.asked_early) = (true, true);
                     process.stop.cancel();
+                }
+            }
+            Action::Repair => {
+                let needs_reload = {
+                    let mut world = self.shared.lock();
+                    world.note(format_args!("repaired"));
+                    (world.is_repaired, world.policies.invalid) = (true, ErrorPolicy::Skip);
+                    // In a transaction, such a record is tried again only after minutes.
+                    let is_slow = |kind| kind == Kind::Refused && world.is_exactly_once();
+                    world
+                        .log
+                        .changes()
+                        .iter()
+                        .any(|change| change.kind == Kind::Invalid || is_slow(change.kind))
+                };
+                if needs_reload {
+                    (0..self.hosts.len()).for_each(|host| self.act(Action::Stop { host }));
                 }
             }
             Action::Cut { host } => {

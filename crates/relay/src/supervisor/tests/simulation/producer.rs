@@ -154,7 +154,7 @@ impl World {
         }
         let once = self.is_exactly_once();
         let (change, topic) = self.target(record);
-        let kind = match (topic, self.log.changes()[change].kind) {
+        let kind = match (topic, self.kind_of(change)) {
             (Topic::Events, kind) => kind,
             // A stub is small enough.
             (Topic::DeadLetters, Kind::TooLargeForDeadLetter) if header(record, "tailpost-dlq-stub").is_none() => {
@@ -285,6 +285,10 @@ impl World {
         if change < floor {
             self.violate(format!("change {change} is sent again, and {floor} were saved"));
         }
+        // The rules of the order and of the frontier cover a pipeline that holds.
+        if self.scenario.holds() {
+            return;
+        }
         if last.is_some_and(|last| change <= last) {
             self.violate(format!("change {change} is sent behind {last:?} in one session"));
         }
@@ -322,7 +326,7 @@ impl World {
                 seq.0
             ));
         }
-        if last.is_some_and(|last| last >= done) {
+        if last.is_some_and(|last| last >= done) && position.history.frontier.is_none() {
             self.violate(format!(
                 "change {last:?} is committed with {done} changes as the position"
             ));
@@ -411,7 +415,7 @@ impl World {
         let items: Vec<Item> = target.queue.drain(..count).collect();
         let refused = items
             .iter()
-            .any(|item| item.topic == Topic::Events && self.log.changes()[item.number].kind == Kind::Refused);
+            .any(|item| item.topic == Topic::Events && self.kind_of(item.number) == Kind::Refused);
         let outcome = if refused {
             let told = self.rng.chance(500);
             BatchOutcome::Refused { told }

@@ -23,6 +23,8 @@ pub(super) struct Rules {
     keys: BTreeMap<u64, (Vec<usize>, usize)>,
     /// All changes before this one are settled.
     frontier: usize,
+    /// Whether a record that the sink rejects is held, and so keeps its place in the order.
+    holds: bool,
 }
 
 /// The error policy for a change of this kind; `None` if the change causes no error.
@@ -34,11 +36,15 @@ pub(super) fn policy(kind: Kind, policies: &ErrorPolicies) -> Option<ErrorPolicy
     }
 }
 
+fn is_ordered(kind: Kind, holds: bool) -> bool {
+    kind == Kind::Good || (holds && !matches!(kind, Kind::Foreign | Kind::Invalid))
+}
+
 impl Rules {
-    pub(super) fn new(log: &Log) -> Self {
+    pub(super) fn new(log: &Log, holds: bool) -> Self {
         let mut keys: BTreeMap<u64, (Vec<usize>, usize)> = BTreeMap::new();
         for (number, change) in log.changes().iter().enumerate() {
-            if change.kind == Kind::Good {
+            if is_ordered(change.kind, holds) {
                 keys.entry(change.key).or_default().0.push(number);
             }
         }
@@ -47,6 +53,7 @@ impl Rules {
             dead_lettered: vec![0; log.changes().len()],
             keys,
             frontier: 0,
+            holds,
         }
     }
 
@@ -65,7 +72,7 @@ impl Rules {
             return Err(format!("change {number} is doubled in {topic:?}"));
         }
         let Change { kind, key } = (&log.changes()[number]).into();
-        if topic == Topic::DeadLetters || kind != Kind::Good {
+        if topic == Topic::DeadLetters || !is_ordered(kind, self.holds) {
             return Ok(());
         }
         let (numbers, durable) = self.keys.entry(key).or_default();
@@ -92,7 +99,7 @@ impl Rules {
                 (Kind::Foreign, _) | (_, Some(ErrorPolicy::Skip)) => true,
                 (_, None) => self.published[self.frontier] > 0,
                 (_, Some(ErrorPolicy::DeadLetter)) => self.dead_lettered[self.frontier] > 0,
-                (_, Some(ErrorPolicy::Halt)) => false,
+                (_, Some(ErrorPolicy::Halt)) => self.holds && self.published[self.frontier] > 0,
             };
             if !settled {
                 return;

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tailpost_config as config;
 use tailpost_config::{
-    BackoffConfig, DeliveryConfig, ErrorPolicies, ErrorPolicy, OnFenced, OversizedDeadLetter, Pipeline,
+    BackoffConfig, DeliveryConfig, ErrorPolicies, ErrorPolicy, HoldPolicies, OnFenced, OversizedDeadLetter, Pipeline,
 };
 use tailpost_facts::Totals;
 
@@ -148,6 +148,21 @@ impl Scenario {
         };
         kafka.exactly_once = mode == Mode::ExactlyOnce;
         kafka.on_fenced = rng.pick(&[OnFenced::StandBy, OnFenced::Stop]);
+        let batch = rng.pick(&[1, 3, 10, 100]);
+        if size.bad > 0 && rng.chance(500) {
+            let halt = ErrorPolicy::Halt;
+            pipeline.errors = ErrorPolicies {
+                invalid: halt,
+                unroutable: halt,
+                rejected: halt,
+            };
+            pipeline.holds = HoldPolicies {
+                invalid: true,
+                unroutable: true,
+                rejected: true,
+            };
+            actions.push((rng.within(0..=span), Action::Repair));
+        }
         Self {
             seed,
             mode,
@@ -156,10 +171,15 @@ impl Scenario {
             crashes,
             actions,
             hosts,
-            batch: rng.pick(&[1, 3, 10, 100]),
+            batch,
             calm_at: span,
             log: Arc::new(log),
         }
+    }
+
+    /// Whether a bad change holds its key, until [`Action::Repair`].
+    pub(super) fn holds(&self) -> bool {
+        self.pipeline.holds.any()
     }
 
     /// Whether an instance stops when it is fenced repeatedly.
@@ -193,7 +213,8 @@ impl Scenario {
         // read again if a session begins inside a batch. After a failed save to a shared store, events that were
         // already counted come again.
         let foreign = self.log.changes().iter().any(|change| change.kind == Kind::Foreign);
-        let exact = !foreign && self.mode != Mode::Shared;
+        // A process that starts during a hold leaves the settled changes out.
+        let exact = !foreign && self.mode != Mode::Shared && !self.holds();
         if exact && received != come {
             return Err(format!("an account that is wrong: {tally}"));
         }
@@ -256,6 +277,7 @@ fn pipeline() -> &'static Pipeline {
         let path = folder.path().join("p.yaml");
         std::fs::write(&path, TEXT).unwrap();
         let mut pipeline = config::load(&path, &HashMap::new()).unwrap().pipeline;
+        pipeline.holds = HoldPolicies::default();
         // No jitter, because the seed does not control it.
         pipeline.restart = BackoffConfig {
             base_delay: Duration::from_millis(50),

@@ -9,12 +9,12 @@ use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use tailpost_config::ErrorPolicies;
-use tailpost_core::position::Checkpoint;
+use tailpost_core::position::{Checkpoint, Frontier};
 use tokio::sync::Notify;
 
 use super::broker::Broker;
 use super::delivery::Delivery;
-use super::log::Log;
+use super::log::{Kind, Log};
 use super::rng::Rng;
 use super::rules::Rules;
 use super::scenario::{Mode, Odds, Scenario};
@@ -78,6 +78,8 @@ pub(super) enum Action {
     Resume {
         host: usize,
     },
+    /// The target takes all records from now on, and the pipeline file skips invalid events.
+    Repair,
     /// Breaks the connection to the source.
     Cut {
         host: usize,
@@ -132,6 +134,8 @@ pub(super) struct World {
     pub(super) policies: ErrorPolicies,
     /// An unrecoverable fault was injected, which an operator will repair.
     pub(super) hopeless: bool,
+    /// Whether [`Action::Repair`] has happened.
+    pub(super) is_repaired: bool,
     violation: Option<String>,
     trace: Option<Vec<String>>,
 }
@@ -153,9 +157,10 @@ impl World {
             server: Server::default(),
             saved: SavedPosition::default(),
             broker: Broker::default(),
-            rules: Rules::new(&log),
+            rules: Rules::new(&log, scenario.holds()),
             policies: scenario.pipeline.errors,
             hopeless: false,
+            is_repaired: false,
             violation: None,
             trace: traced.then(Vec::new),
             log,
@@ -269,6 +274,9 @@ impl World {
             self.violate(format!("the checkpoint goes back from {before} changes to {done}"));
         }
         self.check_settled(done, "saved");
+        if let Some(frontier) = &position.history.frontier {
+            self.check_frontier(done, frontier);
+        }
         self.saved.position = Some(position.clone());
         self.saved.done = done;
     }
@@ -282,6 +290,28 @@ impl World {
             self.violate(format!(
                 "{what} are {done} changes, and number {missing} ({kind:?}) is not in the sink"
             ));
+        }
+    }
+
+    /// Checks that a frontier lists each event before it that is not in the sink.
+    fn check_frontier(&mut self, done: usize, frontier: &Frontier) {
+        let log = Arc::clone(&self.log);
+        let events = (done..log.changes().len()).filter(|number| log.changes()[*number].kind != Kind::Foreign);
+        for (index, number) in (0..frontier.tally.events).zip(events) {
+            let is_listed = frontier.held.0.iter().any(|held| u64::from(held.index) == index);
+            let is_skipped = self.is_repaired && log.changes()[number].kind == Kind::Invalid;
+            if !is_listed && !is_skipped && !self.rules.is_durable(number) {
+                self.violate(format!("the frontier passes change {number}, which is not in the sink"));
+            }
+        }
+    }
+
+    /// The kind of a change, as the target sees it now.
+    pub(super) fn kind_of(&self, number: usize) -> Kind {
+        if self.is_repaired {
+            Kind::Good
+        } else {
+            self.log.changes()[number].kind
         }
     }
 
