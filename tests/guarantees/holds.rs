@@ -1,11 +1,13 @@
 //! An event that cannot be sent holds its own key, and no other.
 
+use rustix::process::Signal;
+
 use crate::support::beds::{kept_rows, marked_rows};
 use crate::support::cli::tailpost;
 use crate::support::load::{Load, Plan};
 use crate::support::relay::Relay;
 use crate::support::target::{Answer, Target};
-use crate::support::{ANY_OUTBOX, Bed, DEADLINE, Db, EditText, Event, eventually, found, heavy, over_each};
+use crate::support::{ANY_OUTBOX, Bed, DEADLINE, Db, EditText, Event, eventually, heavy, over_each};
 
 const HOLD: &str = "  errors: {invalid: hold, unroutable: hold, rejected: hold}\n";
 const SMALL_RECORDS: [(&str, &str); 1] = [("max.message.bytes", "20000")];
@@ -68,6 +70,17 @@ fn give_up_as_printed(relay: &mut Relay) {
         relay.http(),
     );
     let ended = tailpost(words.chain(["--http", &http]));
+    assert_eq!(ended.code, 0, "{ended:?}");
+}
+
+fn give_up_after_halt_as_printed(relay: &mut Relay) {
+    assert_eq!(relay.wait_exit(DEADLINE), 1);
+    let log = relay.log();
+    let (_, command) = log
+        .rsplit_once("give-up --stopped")
+        .expect("the halt prints the command");
+    let position = command.split('\'').nth(1).unwrap();
+    let ended = relay.command(&["give-up", "--stopped"], &[position]);
     assert_eq!(ended.code, 0, "{ended:?}");
 }
 
@@ -298,16 +311,9 @@ fn beyond_the_limit_of_events_the_pipeline_halts_and_the_printed_command_lets_it
     let events = Vec::from_iter([large_event("a", "a0"), event("b", "b1")].into_iter().chain(behind));
     bed.app().emit_all(&events).unwrap();
     relay.expect_error("pipeline failed");
-    assert_eq!(relay.wait_exit(DEADLINE), 1);
-    let log = relay.log();
-    assert!(log.contains("because 1000 events are held"), "{log}");
-    let position = found(DEADLINE, "the command", || {
-        log.split("give-up --stopped").nth(1)?.split('\'').nth(1)
-    });
-    let mut relay = container(&bed, ANY_OUTBOX);
-    let ended = relay.command(&["give-up", "--stopped"], &[position]);
-    assert_eq!(ended.code, 0, "{ended:?}");
-    relay.run_once();
+    give_up_after_halt_as_printed(&mut relay);
+    assert!(relay.log().contains("because 1000 events are held"));
+    container(&bed, ANY_OUTBOX).run_once();
     let expected = ["b1".to_owned()].into_iter().chain((1..=1000).map(|n| format!("a{n}")));
     assert_eq!(arrived(&bed, 1001), Vec::from_iter(expected));
 }
@@ -359,4 +365,68 @@ fn a_slot_that_is_lost_during_a_hold_is_refilled_from_the_start_of_the_hold() {
     let mut ids = arrived(&bed, 4);
     ids.retain(|id| id.starts_with('a'));
     assert_eq!(ids, ["a1", "a2"]);
+}
+
+#[test]
+fn a_slot_that_is_lost_under_a_running_hold_halts_in_the_refill_with_a_command_that_works() {
+    let bed = kept_rows::bed(Db::Postgres);
+    bed.kafka.alter_topic(&bed.events(), &SMALL_RECORDS);
+    let mut relay = container(&bed, &kept_rows::pipeline(&bed, "", "refill: true"));
+    relay.start_ready();
+    let insert = |rows: &str| {
+        bed.app()
+            .run(&format!("INSERT INTO events (id, aggregate_id, payload) VALUES {rows}"))
+    };
+    insert(&format!(
+        "('a1', 'a', '{}'), ('a2', 'a', '1'), ('b1', 'b', '1')",
+        large_payload()
+    ));
+    wait_held(&relay, 2);
+    relay.wait_published(1);
+    relay.freeze();
+    bed.drop_log();
+    insert("('b2', 'b', '1')");
+    relay.expect_error("pipeline failed");
+    relay.signal(Signal::CONT);
+    give_up_after_halt_as_printed(&mut relay);
+    relay.run_once();
+    let mut reader = bed.kafka.committed_reader(&[bed.events()]);
+    let mut ids = Vec::from_iter(reader.all().iter().map(|record| record.header("df-event-id").unwrap()));
+    ids.sort_unstable();
+    ids.dedup();
+    assert_eq!(ids, ["a2", "b1", "b2"]);
+}
+
+#[test]
+fn the_audit_log_calls_no_released_event_a_duplicate() {
+    let bed = bed_for_small_records(Db::Postgres);
+    let folder = tempfile::tempdir().unwrap();
+    let audit = folder.path().join("audit.jsonl");
+    let mut relay = container(&bed, &format!("{ANY_OUTBOX}  audit: {{path: '{}'}}\n", audit.display()));
+    relay.start_ready();
+    emit(&bed, &[large_event("a", "a1"), event("a", "a2"), event("b", "b1")]);
+    wait_held(&relay, 2);
+    relay.wait_published(1);
+    relay.stop();
+    bed.kafka.alter_topic(&bed.events(), &LARGE_RECORDS);
+    relay.run_once();
+    let lines = std::fs::read_to_string(audit).unwrap();
+    let lines = lines
+        .lines()
+        .map(|line| serde_json::from_str::<serde_json::Value>(line).unwrap());
+    assert_eq!(Vec::from_iter(lines.map(|line| line["duplicate"] == true)), [false; 3]);
+}
+
+#[test]
+fn a_give_up_fails_if_its_dead_letter_is_not_stored() {
+    let bed = bed_for_small_records(Db::Postgres);
+    bed.kafka
+        .create_topic(&format!("tailpost-given-up.{}", bed.name), 1, &SMALL_RECORDS);
+    let mut relay = container(&bed, ANY_OUTBOX);
+    relay.expect_error("pipeline failed");
+    relay.start_ready();
+    emit(&bed, &[large_event("a", "a1")]);
+    wait_held(&relay, 1);
+    let ended = tailpost(["give-up", &bed.name, "a1", "--http", &relay.http()]);
+    assert!(ended.code == 1 && ended.stdout.is_empty(), "{ended:?}");
 }

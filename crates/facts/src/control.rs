@@ -121,6 +121,9 @@ pub enum GiveUpRefusal {
          its other records would be lost"
     )]
     NotRequired,
+    #[error("the sink has stopped before the dead letter was stored, so the event may still be held")]
+    #[remedy("remove the cause that the pipeline's log names, and repeat the command")]
+    NotStored,
 }
 
 /// Operators' requests to give up events, queued for one sink's relay.

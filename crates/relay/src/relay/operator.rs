@@ -125,13 +125,13 @@ impl<S: Sink> Relay<S> {
     /// from the sink.
     pub(super) fn answer_dead_letter_requests(&mut self) -> Option<RelayEnd> {
         while let Some(request) = self.operator.handles.give_ups.take_next() {
-            let done = match self.give_up_held_event(&request) {
-                Some(planned) => planned.map(|event| (None, event)),
-                None => self.find_waiting_event(&request.event).and_then(|(at, event)| {
-                    self.find_obstacle_to_give_up(&request).map_or(Ok(()), Err)?;
-                    Ok((self.dead_letter_waiting_event(at, event.seq)?, event))
-                }),
+            let Some(request) = self.give_up_held_event(request) else {
+                continue;
             };
+            let done = self.find_waiting_event(&request.event).and_then(|(at, event)| {
+                self.find_obstacle_to_give_up(&request).map_or(Ok(()), Err)?;
+                Ok((self.dead_letter_waiting_event(at, event.seq)?, event))
+            });
             let (end, answer) = match done {
                 Ok((end, event)) => (end, Ok(event)),
                 Err(reason) => (None, Err(reason)),

@@ -71,7 +71,8 @@ impl<S: Sink> Relay<S> {
                     let commit_time_us = event.commit_time_us;
                     self.search
                         .start_search_if_at_last_accepted(self.intake.current_position());
-                    self.gates.begin_event(event.receipt.take());
+                    let was_held = self.intake.current_event().is_some_and(|(_, mark)| mark.was_held);
+                    self.gates.begin_event(event.receipt.take(), was_held);
                     (chain.process(event), commit_time_us)
                 }
             };

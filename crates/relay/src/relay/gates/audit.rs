@@ -35,6 +35,8 @@ pub(super) struct AuditGate {
     prepared: u64,
     /// Whether the last prepared commit may have audit log lines that are not synced to disk yet.
     is_open: bool,
+    /// A held event has had no outcome, although later events have.
+    pub(super) was_current_event_held: bool,
 }
 
 /// The audit entry of an event that is not settled yet.
@@ -68,6 +70,7 @@ impl AuditGate {
             waiting: VecDeque::new(),
             prepared: 0,
             is_open: false,
+            was_current_event_held: false,
         }
     }
 
@@ -147,7 +150,7 @@ impl AuditGate {
     ) -> AuditEntry {
         AuditEntry {
             metadata: metadata.map_or_else(|| EventMetadata::from_position(at), EventMetadata::clone),
-            repeated: self.sender.was_finished_in_earlier_session(at),
+            repeated: !self.was_current_event_held && self.sender.was_finished_in_earlier_session(at),
             position: at.to_string(),
             commit_time_us,
             outcome,

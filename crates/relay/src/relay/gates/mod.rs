@@ -62,7 +62,10 @@ impl Gates {
     }
 
     /// Called before an event goes to the processors.
-    pub(super) fn begin_event(&mut self, receipt: Option<Arc<DeliveryReceipt>>) {
+    pub(super) fn begin_event(&mut self, receipt: Option<Arc<DeliveryReceipt>>, was_held: bool) {
+        if let Some(audit) = &mut self.audit {
+            audit.was_current_event_held = was_held;
+        }
         if let Some(receipts) = &mut self.receipts {
             receipts.begin_event(receipt);
         }

@@ -9,7 +9,7 @@ use tailpost_core::acks::Seq;
 use tailpost_core::position::EventPosition;
 use tailpost_core::receipt::DeliveryReceipt;
 use tailpost_core::record::{OrderingKey, Record};
-use tailpost_facts::BlockingEvent;
+use tailpost_facts::{BlockingEvent, GiveUpRequest};
 use tailpost_processors::ProcessError;
 use tokio::time::Instant;
 
@@ -104,7 +104,8 @@ pub(super) struct Blocker {
     pub(super) is_worth_waiting: bool,
     /// Whether only the target could tell that it refuses the record, and that has ended a session.
     pub(super) has_ended_session: bool,
-    pub(super) is_given_up: bool,
+    /// The operator who waits for the event's dead letter.
+    pub(super) give_up: Option<GiveUpRequest>,
     pub(super) retry_delay: Duration,
     /// `None` if only a change of the pipeline file can help.
     pub(super) retry_at: Option<Instant>,

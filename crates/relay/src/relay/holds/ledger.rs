@@ -21,6 +21,8 @@ pub(in crate::relay) struct EventMark {
     /// The intake up to this event, or up to its latest retry.
     pub(in crate::relay) intake: IntakeCount,
     pub(in crate::relay) is_retry: bool,
+    /// Whether an earlier session has held the event.
+    pub(in crate::relay) was_held: bool,
 }
 
 /// A position from which the log can be read again.
@@ -108,6 +110,7 @@ impl FrontierLedger {
                 check,
                 intake,
                 is_retry: false,
+                was_held: false,
             }
         }));
         intake.tally.log_bytes += self.measure_log_bytes(batch);
@@ -160,9 +163,10 @@ impl FrontierLedger {
                 before: Arc::clone(before),
                 step: Some(mark.intake.steps),
             }));
-            let is_kept = listed.is_some() || mark.ordinal >= inherited.tally.events;
+            let was_held = listed.is_some();
+            let is_kept = was_held || mark.ordinal >= inherited.tally.events;
             inherited.has_left_out_events |= !is_kept;
-            marks.extend(is_kept.then_some(mark));
+            marks.extend(is_kept.then_some(EventMark { was_held, ..mark }));
             is_kept
         });
         // An earlier session has counted them.

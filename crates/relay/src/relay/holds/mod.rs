@@ -166,10 +166,9 @@ impl<S: Sink> Relay<S> {
             tracing::warn!("the pipeline file has changed during a hold, so the events since its start are sent again");
         }
         // A refill must begin at the checkpoint's position, and not where the source has got to.
-        if batch.end.backfill_position().is_some()
-            && let Some(end) = self.holds.end_at_limit(HoldObstacle::Backfill)
-        {
-            self.halt_at(UNSENT, end);
+        if batch.end.backfill_position().is_some() && !self.holds.keys.is_empty() {
+            tracing::info!("the refill begins again, at the start of the hold");
+            self.halt_at(UNSENT, RelayEnd::ReadAgain);
             return None;
         }
         let marks = self.holds.ledger.take_batch(batch).ok();
@@ -288,7 +287,7 @@ impl<S: Sink> Relay<S> {
                 return self.halt_at(seq, end);
             }
         };
-        let earlier = self.holds.keys.remove(mark.ordinal);
+        let mut earlier = self.holds.keys.remove(mark.ordinal);
         match &earlier {
             // The relay has only taken its retry back.
             Some(earlier) if failed.refusal.as_ref().is_some_and(DeliveryError::is_given_up) => {
@@ -318,7 +317,7 @@ impl<S: Sink> Relay<S> {
             since,
             is_worth_waiting,
             has_ended_session: has_ended_session || earlier.as_ref().is_some_and(|earlier| earlier.has_ended_session),
-            is_given_up: earlier.as_ref().is_some_and(|earlier| earlier.is_given_up),
+            give_up: earlier.as_mut().and_then(|earlier| earlier.give_up.take()),
             retry_delay,
             retry_at: may_pass.then(|| Instant::now() + retry_delay),
             in_flight: None,

@@ -25,6 +25,24 @@ const RETRY_TIMEOUT: Duration = Duration::from_secs(1);
 /// The number of blocking events that the status names.
 const SHOWN_EVENTS: usize = 5;
 
+impl Blocker {
+    fn is_given_up(&self) -> bool {
+        self.give_up.as_ref().is_some_and(|request| !request.answer.is_closed())
+    }
+
+    fn answer_give_up(&mut self, result: Result<(), GiveUpRefusal>) {
+        if let Some(request) = self.give_up.take() {
+            // The operator may have stopped waiting for the answer.
+            let _ = request.answer.send(result.map(|()| WaitingEvent {
+                seq: None,
+                id: Some(self.shown.id.clone()),
+                position: self.shown.position.clone(),
+                target: None,
+            }));
+        }
+    }
+}
+
 impl Holds {
     /// When the relay must next look after its holds; `None` if it has none.
     pub(in crate::relay) fn next_look(&self) -> Option<Instant> {
@@ -33,17 +51,20 @@ impl Holds {
 
     /// Frees each key whose first event is settled and had no event behind it. Returns whether other such keys remain.
     fn free_keys_and_find_release(&mut self) -> bool {
-        let is_settled = |blocker: &&Blocker| !self.ledger.contains(&blocker.mark);
-        let settled = self.keys.blockers.values().filter(is_settled);
-        let (free, released): (Vec<_>, Vec<_>) = settled
-            .map(|blocker| (blocker.mark.ordinal, blocker.shown.events_behind))
-            .partition(|(_, behind)| *behind == 0);
-        for (ordinal, _) in free {
+        let (mut free, mut has_release) = (Vec::new(), false);
+        for blocker in self.keys.blockers.values_mut() {
+            if !self.ledger.contains(&blocker.mark) {
+                blocker.answer_give_up(Ok(()));
+                has_release |= blocker.shown.events_behind > 0;
+                free.extend((blocker.shown.events_behind == 0).then_some(blocker.mark.ordinal));
+            }
+        }
+        for ordinal in free {
             if let Some(blocker) = self.keys.remove(ordinal) {
                 tracing::info!(at = %blocker.at, "a held event is settled");
             }
         }
-        !released.is_empty()
+        has_release
     }
 
     fn first_held_at(&self) -> Option<u32> {
@@ -116,7 +137,7 @@ impl<S: Sink> Relay<S> {
     /// Returns false if no retry is due.
     fn begin_next_retry(&mut self, now: Instant) -> bool {
         let is_due = |blocker: &&mut Blocker| {
-            blocker.kept.is_some() && (blocker.is_given_up || blocker.retry_at.is_some_and(|at| at <= now))
+            blocker.kept.is_some() && (blocker.is_given_up() || blocker.retry_at.is_some_and(|at| at <= now))
         };
         let holds = &mut self.holds;
         let (Some(blocker), Some(end)) = (
@@ -127,10 +148,10 @@ impl<S: Sink> Relay<S> {
         };
         let end = end.clone();
         let Some(kept) = blocker.kept.take() else { return false };
-        let (commit_time_us, is_given_up) = (blocker.commit_time_us, blocker.is_given_up);
+        let (commit_time_us, is_given_up) = (blocker.commit_time_us, blocker.is_given_up());
         let mark = holds.ledger.begin_retry(&blocker.mark);
         self.intake.begin_retry(end, blocker.at.clone(), mark);
-        self.gates.begin_event(blocker.receipt.take());
+        self.gates.begin_event(blocker.receipt.take(), true);
         if blocker.has_ended_session && !is_given_up {
             self.sink.isolate_record(self.window.next_seq());
         }
@@ -163,30 +184,27 @@ impl<S: Sink> Relay<S> {
         }
     }
 
-    /// Plans the dead letter of a blocking event. Returns `None` if the request names no such event.
-    pub(in crate::relay) fn give_up_held_event(
-        &mut self,
-        request: &GiveUpRequest,
-    ) -> Option<Result<WaitingEvent, GiveUpRefusal>> {
+    /// Plans the dead letter of a blocking event, and answers once it is stored. Returns a request that names no such event.
+    pub(in crate::relay) fn give_up_held_event(&mut self, request: GiveUpRequest) -> Option<GiveUpRequest> {
         let is_named = |blocker: &&mut Blocker| [&blocker.shown.id, &blocker.shown.position].contains(&&request.event);
-        let refusal = self.find_obstacle_to_give_up(request);
-        let blocker = self.holds.keys.blockers.values_mut().find(is_named)?;
+        let refusal = self.find_obstacle_to_give_up(&request);
+        let Some(blocker) = self.holds.keys.blockers.values_mut().find(is_named) else {
+            return Some(request);
+        };
+        blocker.give_up = Some(request);
         if let Some(refusal) = refusal {
-            return Some(Err(refusal));
+            blocker.answer_give_up(Err(refusal));
         }
-        blocker.is_given_up = true;
         self.holds.look_at = Instant::now();
-        Some(Ok(WaitingEvent {
-            seq: None,
-            id: Some(blocker.shown.id.clone()),
-            position: blocker.shown.position.clone(),
-            target: None,
-        }))
+        None
     }
 
     /// Brings the status up to date at the relay's end.
     pub(in crate::relay) fn report_last_hold(&mut self) {
         self.holds.free_keys_and_find_release();
+        for blocker in self.holds.keys.blockers.values_mut() {
+            blocker.answer_give_up(Err(GiveUpRefusal::NotStored));
+        }
         self.report_hold();
     }
 
