@@ -404,6 +404,11 @@ fn events_get_unique_ids_although_blackhole_repeats_auto_increment_values(db: Db
     let mut mapped = bed.relay(&mapped);
     mapped.start_with(&["--once"]);
     assert_eq!(mapped.wait_exit(DEADLINE), 0, "{}", mapped.log());
-    assert_eq!(ids("mapped"), ["1", "1", "1", "1", "2", "1"]);
+    let mut mapped = ids("mapped");
+    let numbers = mapped.iter().map(|id| id.split('-').next().unwrap());
+    assert_eq!(Vec::from_iter(numbers), ["1", "1", "1", "1", "2", "1"]);
+    mapped.sort();
+    mapped.dedup();
+    assert_eq!(mapped.len(), 6, "a reused number gets a suffix");
 }
 over_each!(events_get_unique_ids_although_blackhole_repeats_auto_increment_values: #[ignore] mysql, #[ignore] mariadb);
