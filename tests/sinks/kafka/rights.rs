@@ -9,7 +9,7 @@ use crate::support::{ANY_OUTBOX, Bed, DEAD_LETTERS, DEADLINE, Db, EditText, Even
 #[test]
 fn no_hidden_topic_setting_loses_an_event_or_halts_or_keeps_restarting_the_pipeline() {
     let broker = OwnServer::kafka(AUTHORIZER);
-    let sink = "exactly_once: false";
+    let sink = "producer: direct, exactly_once: false";
     old_events_get_the_time_of_sending(&Bed::with(Db::Postgres, None, Some(&broker)), sink);
     batches_shrink_to_the_size_limit(&Bed::with(Db::Postgres, None, Some(&broker)), sink);
 }
