@@ -138,7 +138,11 @@ fn assert_holds_survive_kills(db: Db, exactly_once: bool) {
     let [small, missing] = ["small", "missing"].map(|name| format!("{}.{name}", bed.name));
     bed.kafka.create_topic(&bed.events(), 3, &[]);
     bed.kafka.create_topic(&small, 1, &SMALL_RECORDS);
-    let mut pipeline = ANY_OUTBOX.edit("topic: '<topic>'", "default_topic: '<topic>', columns: {topic: topic}");
+    let mut pipeline = bed.fill(&ANY_OUTBOX.edit("topic: '<topic>'", "default_topic: '<topic>'"));
+    pipeline = match db {
+        Db::Mongodb => pipeline.edit("columns: {", "columns: {topic: topic, "),
+        _ => pipeline.edit("raw_payload", "columns: {topic: topic}, raw_payload"),
+    };
     pipeline = pipeline.edit("id: k1,", "id: k1, client_conf: {allow.auto.create.topics: 'false'},");
     if exactly_once {
         pipeline = kept_rows::exactly_once(&pipeline);
