@@ -37,6 +37,7 @@ use tokio::time::Instant;
 
 use super::halt::{HaltError, UNSENT};
 use super::intake::ResumePoint;
+use super::window::now_unix_us;
 use super::{Relay, RelayEnd};
 
 const FIRST_RETRY_DELAY: Duration = Duration::from_secs(1);
@@ -151,7 +152,7 @@ fn end_without_hold(event: &BlockingEvent, is_worth_waiting: bool, obstacle: Hol
 }
 
 fn now_unix_seconds() -> u32 {
-    u32::try_from(jiff::Timestamp::now().as_second()).unwrap_or(u32::MAX)
+    u32::try_from(now_unix_us() / 1_000_000).unwrap_or(u32::MAX)
 }
 
 impl<S: Sink> Relay<S> {
