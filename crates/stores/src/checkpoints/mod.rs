@@ -242,7 +242,7 @@ impl AnyCheckpointStore {
     /// move, or if the topic has one already.
     ///
     /// # Errors
-    /// One of the two stores fails. The file then stays.
+    /// The checkpoint file or the Kafka topic cannot be read or written. The checkpoint file then remains in use.
     pub async fn move_to_kafka(
         &mut self,
         in_kafka: &Pipeline,

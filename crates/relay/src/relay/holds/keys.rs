@@ -71,7 +71,7 @@ impl HoldKey<'_> {
     }
 }
 
-/// What is kept of an event that cannot be sent, to try it again or to give it up.
+/// The relay's copy of an event that cannot be sent. The relay needs it for a retry or a dead letter.
 #[derive(Debug)]
 pub(in crate::relay) enum KeptEvent {
     Refused(Record),
