@@ -9,13 +9,12 @@ use crate::support::relay::Relay;
 use crate::support::target::{Answer, Target};
 use crate::support::{ANY_OUTBOX, Bed, DEADLINE, Db, EditText, Event, eventually, heavy, over_each};
 
-const HOLD: &str = "  errors: {invalid: hold, unroutable: hold, rejected: hold}\n";
 const SMALL_RECORDS: [(&str, &str); 1] = [("max.message.bytes", "20000")];
 const LARGE_RECORDS: [(&str, &str); 1] = [("max.message.bytes", "1000000")];
 
 /// A container without a volume.
 fn container(bed: &Bed, pipeline: &str) -> Relay {
-    let mut relay = Relay::new(&bed.name, &bed.fill(&format!("{pipeline}{HOLD}")));
+    let mut relay = Relay::new(&bed.name, &bed.fill(pipeline));
     relay.expect_error("holds its key");
     relay
 }
@@ -118,7 +117,7 @@ fn a_large_event_holds_only_its_key_through_a_deploy_until_the_topic_takes_it(db
     relay.wait_ready();
     assert_eq!(arrived(&bed, 6), ["a1", "b1", "b2", "a2", "a3", "a4"]);
     relay.stop();
-    assert_eq!(relay.position_in_any_store().unwrap().history.frontier, None);
+    assert_eq!(relay.position_in_any_store().unwrap().history.frontiers, None);
 }
 
 over_each!(three_kinds_of_holds_under_load_with_kills_lose_nothing: postgres, #[ignore] mysql, #[ignore] mariadb, #[ignore] mongodb);

@@ -38,7 +38,7 @@ impl Control {
         changes
     }
 
-    pub(crate) fn is_paused(&self) -> bool {
+    pub fn is_paused(&self) -> bool {
         *self.paused.borrow()
     }
 

@@ -46,19 +46,14 @@ impl EventCounts {
         };
     }
 
-    /// Counts events that an optional sink or a quorum member missed as received and lost.
-    pub fn record_lost_events(&self, events: u64) {
-        let mut totals = lock(&self.totals);
-        totals.received += events;
-        totals.lost += events;
-    }
-
-    /// Counts all events in flight as lost after an optional sink or a quorum member has ended. Returns their number.
-    pub fn count_in_flight_as_lost(&self) -> u64 {
+    /// Counts the events that an optional sink or a quorum member will never get. `unsettled` includes those that were
+    /// published out of order. Returns the number without them.
+    pub fn count_as_lost(&self, unsettled: u64) -> u64 {
         self.set_in_flight(0, 0, None);
         let mut totals = lock(&self.totals);
-        let lost = totals.in_flight_count();
+        let lost = unsettled.saturating_sub(totals.published_early);
         totals.lost += lost;
+        totals.received = totals.received.max(totals.finished_event_count() + totals.lost);
         (totals.published_early, totals.early_in_session) = (0, 0);
         lost
     }

@@ -18,9 +18,9 @@ pub enum Obstacle {
     Audit,
     /// The sink takes no records.
     Sink,
-    /// An optional sink or a quorum member is not running.
+    /// One of several sinks has failed, and waits for its restart.
     SinkDown,
-    /// Such a sink has ended for good.
+    /// Such a sink has failed in a way that needs a person, and has delivered nothing since.
     SinkFailed,
     Registry,
 }
@@ -90,7 +90,7 @@ impl Obstacles {
         lock(&self.retry).as_ref().is_some_and(|(retry, _)| retry.is_denied)
     }
 
-    pub(crate) fn is_empty(&self) -> bool {
+    pub fn is_empty(&self) -> bool {
         lock(&self.present).is_empty() && lock(&self.retry).is_none()
     }
 }

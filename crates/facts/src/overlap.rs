@@ -64,6 +64,15 @@ impl ResendOverlap {
         lock(&self.0).sent = sent;
     }
 
+    /// Notes that one sink restarts alone, and so may send again what this session has read.
+    pub fn extend_to_now(&self) {
+        let mut state = lock(&self.0);
+        state.knows_last_run = true;
+        if matches!(state.sent, SentBefore::None | SentBefore::Until(_)) {
+            state.sent = SentBefore::Until(Timestamp::now().as_millisecond());
+        }
+    }
+
     /// Notes that the source streams, so that no other instance reads further events.
     pub(crate) fn end_now_if_open(&self) {
         let sent = &mut lock(&self.0).sent;

@@ -45,6 +45,8 @@ impl SettledCounts {
 pub struct IntakeCount {
     /// The number of events, plus the number of times that a held event was tried again.
     pub steps: u64,
+    /// The number of whole batches. It orders the places that have no event between them.
+    pub batches: u64,
     pub tally: Tally,
 }
 

@@ -128,7 +128,7 @@ pub struct SinkReport {
     pub required: bool,
     /// Why the sink is not accepting records at the moment.
     pub(crate) trouble: Option<Diagnosis>,
-    /// Whether a sink that is not required has ended for good.
+    /// Whether the sink has a fault that needs a person, while the pipeline goes on.
     pub has_failed: bool,
     /// Set while the target refuses every event in the same way.
     pub(crate) refuses_all: Option<Diagnosis>,
@@ -146,6 +146,9 @@ pub struct SinkReport {
     pub(crate) skipped_by_policy: u64,
     /// Number of events that this sink missed because the pipeline does not wait for it.
     pub lost: u64,
+    /// Number of events that wait in the database's log for this sink, while another sink has them.
+    #[serde(default)]
+    pub(crate) behind: u64,
     pub(crate) in_flight_records: u64,
     pub(crate) oldest_unpublished_seconds: f64,
     /// The event that has waited longest; `None` while events flow without delay.

@@ -265,7 +265,7 @@ fn describe_hold(hold: &Hold) -> Vec<String> {
     let (events, until) = (count_of(hold.events, "events"), format_utc_time(hold.until));
     let mut lines = vec![format!("{events}, until {until} at most; the other keys go on")];
     lines.extend(hold.blocking.iter().enumerate().map(|(index, event)| {
-        let named = [("type", &event.event_type), ("key", &event.key)];
+        let named = [("type", &event.event_type), ("key", &event.key), ("sink", &event.sink)];
         let named = String::from_iter(
             named
                 .iter()
@@ -356,6 +356,9 @@ fn describe_sink(sink: &SinkReport) -> String {
     match (sink.required, sink.lost) {
         (true, _) => {}
         (false, lost) => add(format!(", not waited for, lost {lost}")),
+    }
+    if sink.behind > 0 {
+        add(format!(", {} behind", count_of(sink.behind, "events")));
     }
     if sink.dead > 0 {
         add(format!(", dead {}", sink.dead));

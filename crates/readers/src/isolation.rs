@@ -46,6 +46,7 @@ pub(crate) fn pipeline_without_side_effects(
         cleanup: pipeline.cleanup,
         settings_checksum: pipeline.settings_checksum,
         further_sinks: Vec::new(),
+        is_copy_for_further_sink: false,
         // A quorum needs the other sinks.
         commit_policy: CommitPolicy::Required,
         refill: Some(false),

@@ -31,7 +31,9 @@ use tailpost_core::report::Failure;
 use tailpost_factories::checkpoint_choice::find_checkpoint_store;
 use tailpost_observe::logs::LogFormat;
 use tailpost_state::StateFileKind;
+use tailpost_stores::dead_letters::DeadLetterCounter;
 use tailpost_stores::dead_letters::{DeadLetterId, given_up};
+use tokio::task::block_in_place;
 
 use super::shared::pipeline_choice::OnePipelineArguments;
 use crate::cli::shared::output;
@@ -99,12 +101,17 @@ impl DlqStoreArguments {
             .path(self.chosen.state_dir(), &owner)
             .exists();
         let is_beside_checkpoint = self.given_up || (pipeline.holds.any() && pipeline.dead_letter.is_none());
-        if let Some(storing) =
-            given_up::with_store_on_checkpoint_server(&pipeline).filter(|_| is_beside_checkpoint && !has_file)
-        {
-            return storing;
-        }
-        if self.given_up || (has_file && pipeline.dead_letter.is_none()) {
+        let has_letters = |storing: &Pipeline| {
+            let counts = DeadLetterCounter::new(storing, self.chosen.state_dir())
+                .and_then(|mut counter| block_in_place(|| counter.count()).ok());
+            counts.is_some_and(|counts| counts.open > 0)
+        };
+        let on_server = given_up::with_store_on_checkpoint_server(&pipeline)
+            .filter(|storing| is_beside_checkpoint && (!has_file || (!self.given_up && has_letters(storing))));
+        let pipeline = on_server.unwrap_or(pipeline);
+        let is_in_file = (self.given_up && (has_file || !pipeline.has_checkpoint_on_server()))
+            || (has_file && pipeline.dead_letter.is_none());
+        if is_in_file {
             return given_up::with_given_up_events_store_of(&owner, pipeline);
         }
         if has_file {

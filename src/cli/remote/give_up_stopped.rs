@@ -123,8 +123,8 @@ pub(super) async fn run_pipeline_to_give_up_event(
         return Err(StoppedGiveUpError::NotReached(plan.event.clone()));
     }
     let saved = handles.delivered.saved();
-    // During a hold, the position stays where it is.
-    let is_saved_in_frontier = ended.is_ok() && saved.as_ref().is_some_and(|saved| saved.history.frontier.is_some());
+    // The position stays where it is while a sink holds or lacks an earlier event.
+    let is_saved_in_frontier = ended.is_ok() && saved.as_ref().is_some_and(|saved| saved.history.frontiers.is_some());
     if !is_saved_in_frontier && !plan.is_position_right_after_event(saved.as_deref()) {
         return Err(StoppedGiveUpError::NotSaved);
     }

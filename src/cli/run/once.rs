@@ -15,7 +15,7 @@ pub(super) fn describe_undelivered_events(handles: &PipelineHandles, was_stopped
         .sum();
     if was_stopped {
         Some(diagnosis!("the run was stopped before the end of the log").with_remedy("run it again"))
-    } else if let Some(hold) = handles.leading().hold.current() {
+    } else if let Some(hold) = handles.hold_of_counting_sinks() {
         Some(hold.describe())
     } else if dead_letters > 0 {
         let text = diagnosis!("the run has stored {}", count_of(dead_letters, "dead letters"));

@@ -27,6 +27,7 @@ use super::{DEADLINE, EditText, eventually, found, http, reaches};
 const FAILPOINT: &str = "TAILPOST_FAILPOINT";
 const ADDED_FILE: &str = "\n  checkpoint: {type: file} # added";
 const ADDED_HALT: &str = "\n  refill: false # added";
+const ADDED_POLICIES: &str = "\n  errors: {invalid: halt, unroutable: halt, rejected: halt} # added";
 /// The variable with the milliseconds between two comparisons of the outboxes with the log. Only a build for tests reads it.
 pub const COMPARE_INTERVAL: &str = "TAILPOST_TEST_COMPARE_MS";
 
@@ -48,6 +49,7 @@ pub struct Relay {
     secrets: Vec<String>,
     /// See [`Self::with_file_and_halts`].
     states_defaults: bool,
+    halts_at_bad_events: bool,
 }
 
 /// Gives each Kafka sink the producer that TAILPOST_TEST_PRODUCER names, unless the test chooses one.
@@ -88,6 +90,7 @@ impl Relay {
             expected_errors: Vec::new(),
             secrets: Vec::new(),
             states_defaults: false,
+            halts_at_bad_events: false,
         }
     }
 
@@ -100,12 +103,24 @@ impl Relay {
         relay
     }
 
+    /// Makes a bad event halt the pipeline, unless the pipeline file has policies or dead letters. By default it is held.
+    #[allow(dead_code)]
+    pub fn with_halts(mut self) -> Self {
+        self.halts_at_bad_events = true;
+        if let Ok(text) = fs::read_to_string(self.pipeline_file()) {
+            self.rewrite(&text);
+        }
+        self
+    }
+
     fn complete(&self, text: &str) -> String {
         // A test may have read the completed file, and added its own settings.
         let mut text = with_tested_producer(text)
             .edit_if_present(ADDED_FILE, "")
-            .edit_if_present(ADDED_HALT, "");
+            .edit_if_present(ADDED_HALT, "")
+            .edit_if_present(ADDED_POLICIES, "");
         let has = |key: &str| regex::Regex::new(&format!("(?m)^[^#]*{key}")).unwrap().is_match(&text);
+        let lacks_policies = self.halts_at_bad_events && !has("errors:") && !has("dead_letter:");
         if self.states_defaults && text.contains("\nspec:\n  ") {
             let has_file = has("type: kafka") && !has("checkpoint:") && !has("exactly_once: true");
             let halts = has("tailpost/v1") && !has("refill:");
@@ -113,6 +128,9 @@ impl Relay {
             text += if has_file { ADDED_FILE } else { "" };
             text += if halts { ADDED_HALT } else { "" };
             text += "\n";
+        }
+        if lacks_policies {
+            text = format!("{}{ADDED_POLICIES}\n", text.trim_end());
         }
         text
     }
@@ -132,6 +150,7 @@ impl Relay {
             expected_errors: Vec::new(),
             secrets: self.secrets.clone(),
             states_defaults: self.states_defaults,
+            halts_at_bad_events: self.halts_at_bad_events,
         }
     }
 
@@ -667,7 +686,14 @@ impl Relay {
     }
 
     fn wait_end(&mut self, deadline: Duration) -> ExitStatus {
-        self.wait_while_publishing(deadline, "tailpost ended", |relay| !relay.runs());
+        self.wait_while_publishing(deadline, "tailpost ended", |relay| {
+            let is_holding = relay
+                .unexpected_errors()
+                .iter()
+                .any(|line| line.contains("holds its key"));
+            assert!(!is_holding, "an event is held; `with_halts` makes it halt the pipeline");
+            !relay.runs()
+        });
         let (mut child, reader) = self.child.take().expect("it was started");
         let status = child.wait().expect("wait for tailpost");
         reader.join().expect("the log's reader");

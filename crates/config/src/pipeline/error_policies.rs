@@ -8,6 +8,7 @@ use secrecy::SecretString;
 
 use super::connection::http_client::headers_parser;
 use super::shared_stores;
+use super::sink::ParsedSink;
 use super::sinks::ParsedSinks;
 use super::template::non_checkpoint_topic_parser;
 use crate::key::{
@@ -185,7 +186,7 @@ fn define_error_policy_key() -> ConfigKey<Option<StatedPolicy>> {
     ];
     keyword_enum(policies)
         .optional()
-        .with_documented_default("`dead_letter` if `spec.dead_letter` is set, else `halt`")
+        .with_documented_default("`dead_letter` if `spec.dead_letter` is set, else `hold`")
 }
 
 pub(super) fn dead_letter_parser() -> ConfigValueParser<DeadLetterConfig> {
@@ -253,33 +254,34 @@ const NO_PLACE: &str = "`dead_letter` needs a store for dead letters: add `spec.
 
 /// Why no event of this pipeline can be held; `None` if events can.
 pub(super) fn describe_obstacle_to_holds(sinks: &ParsedSinks, processors: &[ProcessorConfig]) -> Option<&'static str> {
-    if !sinks.further.is_empty() {
-        Some("the pipeline has several sinks")
-    } else if processors.iter().any(ProcessorConfig::has_stateful_rule) {
+    let keeps_order_of_log =
+        |sink: &ParsedSink| matches!(&sink.sink, Ok(sink) if sink.ordering() == Some(&OrderingConfig::Source));
+    if processors.iter().any(ProcessorConfig::has_stateful_rule) {
         Some("the rules `sequence` and `unique` need every event in the log's order")
-    } else if matches!(&sinks.leading.sink, Ok(sink) if sink.ordering() == Some(&OrderingConfig::Source)) {
+    } else if keeps_order_of_log(&sinks.leading) && sinks.further.iter().all(keeps_order_of_log) {
         Some("with `ordering: source`, no event may overtake another")
     } else {
         None
     }
 }
 
-/// Fills in the default policy, which is `dead_letter` if `spec.dead_letter` is set, and `halt` otherwise.
+/// Fills in the default policy, which is `dead_letter` if `spec.dead_letter` is set. Otherwise it is `hold`, or `halt` if
+/// no event can be held.
 pub(super) fn fill_in_default_error_policies(
     reader: &mut ConfigReader<'_>,
     keys: ErrorPolicyKeys,
     dead_letter: &KeyValue<Option<DeadLetterConfig>>,
     obstacle_to_holds: Option<&str>,
 ) -> ReadResult<(ErrorPolicies, HoldPolicies)> {
-    let default = StatedPolicy::Other(if dead_letter.is_set() {
-        ErrorPolicy::DeadLetter
-    } else {
-        ErrorPolicy::Halt
-    });
+    let default = match (dead_letter.is_set(), obstacle_to_holds) {
+        (true, _) => StatedPolicy::Other(ErrorPolicy::DeadLetter),
+        (false, None) => StatedPolicy::Hold,
+        (false, Some(_)) => StatedPolicy::Other(ErrorPolicy::Halt),
+    };
     let [invalid, unroutable, rejected] = [keys.invalid, keys.unroutable, keys.rejected].map(|mut key| {
         let refusal = match key.value {
             Ok(Some(StatedPolicy::Other(ErrorPolicy::DeadLetter))) if !dead_letter.is_set() => {
-                Some(format!("{NO_PLACE}, or write `halt` or `skip`"))
+                Some(format!("{NO_PLACE}, or write `hold`, `halt` or `skip`"))
             }
             Ok(Some(StatedPolicy::Hold)) => {
                 obstacle_to_holds.map(|obstacle| format!("no event can be held, because {obstacle}: write `halt`"))

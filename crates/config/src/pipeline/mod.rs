@@ -97,6 +97,8 @@ pub struct Pipeline {
     pub sink: SinkConfig,
     /// The sinks other than the leading sink, in the order of the file.
     pub further_sinks: Vec<AdditionalSink>,
+    /// True in the copy that [`Self::single_sink_pipelines`] makes for one of the further sinks.
+    pub is_copy_for_further_sink: bool,
     pub commit_policy: CommitPolicy,
     pub errors: ErrorPolicies,
     pub holds: HoldPolicies,
@@ -135,9 +137,14 @@ impl Pipeline {
 
     /// Returns one copy of the pipeline per sink, each with only that sink. The copy for the leading sink comes first.
     pub fn single_sink_pipelines(&self) -> impl Iterator<Item = Self> {
-        self.sinks().map(|sink| Self {
+        self.sinks().enumerate().map(|(index, sink)| Self {
             sink: sink.clone(),
             further_sinks: Vec::new(),
+            is_copy_for_further_sink: index > 0,
+            holds: match sink.ordering() {
+                Some(OrderingConfig::Source) => HoldPolicies::default(),
+                _ => self.holds,
+            },
             ..self.clone()
         })
     }

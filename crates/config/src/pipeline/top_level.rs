@@ -85,6 +85,7 @@ pub(crate) fn read_pipeline(reader: &mut ConfigReader<'_>, root: &DocumentNode) 
         existing_rows: spec.existing_rows,
         marks: spec.marks,
         cleanup: spec.cleanup,
+        is_copy_for_further_sink: false,
         holds: spec.holds,
         refill: spec.refill,
         settings_checksum: 0,

@@ -37,20 +37,18 @@ fn a_dead_letter_store_makes_dead_letter_the_default_error_policy() {
 }
 
 #[test]
-fn hold_is_a_postponed_halt_and_is_refused_where_no_event_can_be_held() {
+fn hold_is_the_default_and_a_postponed_halt_except_for_a_sink_that_keeps_the_order_of_the_log() {
     let text = spec_with("errors: {invalid: hold, rejected: skip}");
     assert_eq!(
         policies(&text),
         [ErrorPolicy::Halt, ErrorPolicy::Halt, ErrorPolicy::Skip]
     );
     let holds = loaded(&text).pipeline.holds;
-    assert_eq!([holds.invalid, holds.unroutable, holds.rejected], [true, false, false]);
-    let two_sinks = text.replace("  sinks:\n", "  sinks:\n    - {type: stdout, config: {id: more}}\n");
-    let line = violation(&two_sinks);
-    assert!(
-        line.contains("spec.errors.invalid: no event can be held, because the pipeline has several sinks"),
-        "{line}"
-    );
+    assert_eq!([holds.invalid, holds.unroutable, holds.rejected], [true, true, false]);
+    let in_order = "  sinks:\n    - {type: http, config: {id: more, url: 'http://h/', ordering: source}}\n";
+    let two_sinks = loaded(&text.replace("  sinks:\n", in_order)).pipeline;
+    let holding = two_sinks.single_sink_pipelines().map(|single| single.holds.any());
+    assert_eq!(Vec::from_iter(holding), [true, false]);
 }
 
 #[test]

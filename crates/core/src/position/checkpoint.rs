@@ -9,7 +9,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::Value;
 
 use super::{
-    BackfillPosition, ComparedOutboxes, EventPosition, Frontier, Horizon, Horizons, IdCounters, InRowPosition,
+    BackfillPosition, ComparedOutboxes, EventPosition, Frontiers, Horizon, Horizons, IdCounters, InRowPosition,
     LogPosition, MongodbPosition, MysqlPosition, Position, PostgresPosition, ReaderIdentity, RecentOutboxes,
 };
 
@@ -38,9 +38,9 @@ pub struct History {
     pub recent_rows: Option<Arc<RecentOutboxes>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub id_counters: Option<Arc<IdCounters>>,
-    /// `None` unless events after the position are held. Only the relay sets it, and no source sees it.
+    /// `None` unless a sink has got beyond the position. Only the relay sets them, and no source sees them.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub frontier: Option<Arc<Frontier>>,
+    pub frontiers: Option<Arc<Frontiers>>,
 }
 
 impl Checkpoint {
@@ -48,9 +48,9 @@ impl Checkpoint {
         History::default().at(position)
     }
 
-    pub fn without_frontier(&self) -> Self {
+    pub fn without_frontiers(&self) -> Self {
         let mut checkpoint = self.clone();
-        checkpoint.history.frontier = None;
+        checkpoint.history.frontiers = None;
         checkpoint
     }
 
@@ -120,13 +120,13 @@ impl fmt::Display for Checkpoint {
     /// Delivery records recognise a commit by this text, so it also tells the commits of one hold apart.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.position.fmt(f)?;
-        match &self.history.frontier {
-            None => Ok(()),
-            Some(frontier) => {
-                let (held, events) = (frontier.held.0.len(), frontier.tally.events);
-                write!(f, ", with {held} held of the next {events} events")
-            }
+        let sinks = self.history.frontiers.iter().flat_map(|frontiers| &frontiers.sinks);
+        for (id, frontier) in sinks.filter(|(_, frontier)| frontier.tally.events > 0) {
+            let events = frontier.tally.events;
+            let settled = events.saturating_sub(frontier.held.0.len() as u64);
+            write!(f, "; sink {id} has {settled} of the next {events} events")?;
         }
+        Ok(())
     }
 }
 

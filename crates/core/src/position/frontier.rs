@@ -1,8 +1,10 @@
-//! The frontier of a checkpoint during a hold. The position stays before the first held event. The frontier says that
-//! the next events are settled, except for the listed ones.
+//! The frontiers of a checkpoint. The position stays before the first event that a sink holds or lacks. A sink's frontier
+//! says that it has settled the next events, except for the listed ones.
 //!
 //! A frontier counts events and names no place in the log. After a failover or a restore, other events can have the same
 //! places. So a session trusts the frontier only if it reads events with the same digest.
+
+use std::collections::BTreeMap;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -12,12 +14,22 @@ use super::EventPosition;
 use crate::event::ChangeEvent;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Frontiers {
+    /// A checksum of the settings that select the events.
+    pub selection: u32,
+    /// The frontier of each sink of the pipeline, by the sink's id.
+    pub sinks: BTreeMap<String, Frontier>,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Frontier {
     /// The events between the position and the frontier.
     pub tally: Tally,
-    /// A checksum of the settings that select those events, and of the sinks' ids.
-    pub selection: u32,
     pub held: HeldEvents,
+    /// The first and the last index of each run of events that the sink may have settled without an acknowledgement. Only a
+    /// pipeline that marks or deletes rows lists them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unacknowledged: Vec<(u64, u64)>,
 }
 
 /// A summary of consecutive events of the log.
@@ -47,6 +59,16 @@ impl Tally {
         self.digest = self.digest.wrapping_add(hash);
         self.newest_us = self.newest_us.max(time_us);
         hash as u32
+    }
+
+    /// The summary of these events and the `next` ones.
+    pub fn plus(self, next: Self) -> Self {
+        Self {
+            events: self.events + next.events,
+            digest: self.digest.wrapping_add(next.digest),
+            newest_us: self.newest_us.max(next.newest_us),
+            log_bytes: self.log_bytes.saturating_add(next.log_bytes),
+        }
     }
 
     /// The summary of the events that were added after `earlier`.
@@ -96,7 +118,7 @@ pub struct HeldEvent {
 
 /// The held events in the log's order. They are stored in Base64, as four big-endian numbers each, because a checkpoint can
 /// list a thousand of them.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(into = "String", try_from = "String")]
 pub struct HeldEvents(pub Vec<HeldEvent>);
 
@@ -138,7 +160,7 @@ impl TryFrom<String> for HeldEvents {
 mod tests {
     use super::*;
 
-    const STORED: &str = r#"{"tally":{"events":3,"digest":18446744073709551615,"newest_us":5,"log_bytes":7},"selection":9,"held":"AAAAAQAAAAIAAAADAAAABA=="}"#;
+    const STORED: &str = r#"{"tally":{"events":3,"digest":18446744073709551615,"newest_us":5,"log_bytes":7},"held":"AAAAAQAAAAIAAAADAAAABA==","unacknowledged":[[0,2]]}"#;
 
     #[test]
     fn a_stored_frontier_opens_and_a_cut_list_is_refused() {

@@ -2,7 +2,7 @@
 
 mod schema_ref;
 
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use base64::Engine as _;
@@ -170,6 +170,11 @@ pub struct DeliveryReceipt {
     pub fingerprint: RowFingerprint,
     pub times: RowTimes,
     pub signatures: AtomicUsize,
+    /// The number of sinks that have left the event out, because they had it from an earlier session.
+    pub left_out: AtomicUsize,
+    /// One bit for each sink that has answered. A sink that restarts alone can get the same receipt again.
+    pub answered_by: AtomicU32,
+    pub is_filtered: AtomicBool,
     /// Only for the marks. With `cleanup.delete_skipped`, a skip is a signature too.
     pub outcomes: Mutex<SinkOutcomes>,
     /// The ids of the sinks that have made a dead letter of the row's event.

@@ -28,10 +28,9 @@ impl CleanStopMarker {
 
     /// Leaves the note, unless an event is still in flight. Call this after the last save.
     pub(super) fn record_clean_stop_if_drained(self, handles: &PipelineHandles) {
-        if let (0, Some(saved)) = (
-            handles.leading().counts.totals().events_to_reread_on_restart(),
-            handles.delivered.saved(),
-        ) {
+        let mut totals = handles.sinks.iter().map(|sink| sink.counts.totals());
+        let is_drained = totals.all(|totals| totals.events_to_reread_on_restart() == 0);
+        if let Some(saved) = handles.delivered.saved().filter(|_| is_drained) {
             self.0.write_best_effort(&saved.to_string());
         }
     }

@@ -12,6 +12,7 @@ use tailpost_core::report::shell::pipeline_arguments;
 use tailpost_core::report::{Failure, diagnosis, log_failure};
 use tailpost_facts::{DeadLetterCounts, Fact, PipelineHandles, SourceHandle, State};
 use tailpost_stores::dead_letters::DeadLetterCounter;
+use tailpost_stores::dead_letters::given_up::with_store_for_held_events;
 use tokio::sync::watch;
 use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::{sleep, timeout};
@@ -25,31 +26,45 @@ const REMOTE_PACE: Duration = Duration::from_secs(30);
 /// How often a task looks whether it has work. A stream reports the retained log more often than this.
 const WATCH_PACE: Duration = Duration::from_secs(6);
 
-/// Starts the counting tasks. They run until the set is shut down.
-pub(super) fn start_metric_tasks(
-    pipeline: &Pipeline,
-    file: &Path,
-    state_dir: &Path,
-    handles: &Arc<PipelineHandles>,
-) -> JoinSet<()> {
+/// Starts the tasks that ask the source's database. They run until the set is shut down.
+pub(super) fn start_metric_tasks(pipeline: &Pipeline, handles: &Arc<PipelineHandles>) -> JoinSet<()> {
     let mut tasks = JoinSet::new();
-    let given_up = || DeadLetterCounter::for_given_up_events_file(&pipeline.name, state_dir);
-    if let Some(counter) = given_up() {
-        tasks.spawn(warn_of_given_up_events(counter, pipeline_arguments(file, state_dir)).in_current_span());
-    }
-    let stores = Vec::from_iter(
-        DeadLetterCounter::new(pipeline, state_dir)
-            .into_iter()
-            .chain(given_up()),
-    );
-    if !stores.is_empty() {
-        tasks.spawn(count_dead_letters(stores, MetricTaskState::new(handles)).in_current_span());
-    }
     if pipeline.source.selects_outbox_tables() {
         tasks.spawn(measure_outbox_tables(pipeline.source.clone(), MetricTaskState::new(handles)).in_current_span());
     }
     tasks.spawn(watch_retained_log(pipeline.source.clone(), MetricTaskState::new(handles)).in_current_span());
     tasks
+}
+
+/// Adds the tasks for dead letters. The checkpoint's store must be chosen, because it can take given-up events.
+pub(super) fn start_counting_dead_letters(
+    tasks: &mut JoinSet<()>,
+    pipeline: &Pipeline,
+    (file, state_dir): (&Path, &Path),
+    handles: &Arc<PipelineHandles>,
+) {
+    let given_up = || DeadLetterCounter::for_given_up_events_file(&pipeline.name, state_dir);
+    if let Some(counter) = given_up() {
+        tasks.spawn(warn_of_given_up_events(counter, pipeline_arguments(file, state_dir)).in_current_span());
+    }
+    let mut stores = Vec::from_iter(
+        DeadLetterCounter::new(pipeline, state_dir)
+            .into_iter()
+            .chain(given_up()),
+    );
+    let used = stores.len();
+    for storing in pipeline
+        .single_sink_pipelines()
+        .filter_map(|single| with_store_for_held_events(&single))
+    {
+        let place = |counter: &DeadLetterCounter| counter.location().to_string();
+        let counter = DeadLetterCounter::new(&storing, state_dir);
+        stores.extend(counter.filter(|counter| stores.iter().all(|known| place(known) != place(counter))));
+    }
+    if !stores.is_empty() {
+        let for_held_events = stores.split_off(used);
+        tasks.spawn(count_dead_letters(stores, for_held_events, MetricTaskState::new(handles)).in_current_span());
+    }
 }
 
 /// Asks the server whenever no stream does: in a backfill, between two connections, and while the target is down at the start.
@@ -86,9 +101,17 @@ async fn warn_of_given_up_events(mut counter: DeadLetterCounter, arguments: Stri
     }
 }
 
-/// The counters of this process lack the dead letters of earlier runs and of other instances.
-async fn count_dead_letters(mut stores: Vec<DeadLetterCounter>, mut counter: MetricTaskState) {
-    let are_all_remote = stores.iter().all(DeadLetterCounter::is_remote);
+/// The counters of this process lack the dead letters of earlier runs and of other instances. Few pipelines ever give a
+/// held event up, so the stores for such events are counted only after this process has stored a dead letter.
+async fn count_dead_letters(
+    mut stores: Vec<DeadLetterCounter>,
+    mut for_held_events: Vec<DeadLetterCounter>,
+    mut counter: MetricTaskState,
+) {
+    while stores.is_empty() && counter.handles.dead_letter_total() == 0 {
+        sleep(WATCH_PACE).await;
+    }
+    let are_all_remote = stores.iter().chain(&for_held_events).all(DeadLetterCounter::is_remote);
     // A later stream start may follow another instance's run.
     let changes = |handles: &PipelineHandles| (handles.stream_start_count(), handles.dead_letter_total());
     let mut none_open_at = None;
@@ -105,6 +128,9 @@ async fn count_dead_letters(mut stores: Vec<DeadLetterCounter>, mut counter: Met
             }
         }
         let (starts, total) = changes(&counter.handles);
+        if total > 0 {
+            stores.append(&mut for_held_events);
+        }
         let is_stand_by = counter.handles.lifecycle.is_standby();
         let asks_servers = !is_stand_by && stores.iter().any(DeadLetterCounter::is_remote);
         let counting = spawn_blocking(move || {

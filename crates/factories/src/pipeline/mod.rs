@@ -74,8 +74,7 @@ pub async fn run_pipeline(
     {
         handles.note_earlier_run();
     }
-    let mut metric_tasks =
-        span.in_scope(|| metric_tasks::start_metric_tasks(&pipeline, &file, &options.state_dir, &handles));
+    let mut metric_tasks = span.in_scope(|| metric_tasks::start_metric_tasks(&pipeline, &handles));
     let mut choice = None;
     if pipeline.is_checkpoint_default {
         let waiting = Box::pin(store_wait::wait_for_store(&mut pipeline, &file, &options, &handles));
@@ -91,6 +90,8 @@ pub async fn run_pipeline(
             }
         }
     }
+    let places = (file.as_path(), options.state_dir.as_path());
+    span.in_scope(|| metric_tasks::start_counting_dead_letters(&mut metric_tasks, &pipeline, places, &handles));
     let audit = span.in_scope(|| AuditHandle::start(&pipeline, &options.state_dir, &handles));
     let mut maintenance = span.in_scope(|| MaintenanceTasks::start(&pipeline, &file, &options, &handles));
     let clean_stop = CleanStopMarker::record_run_start(&pipeline, &options.state_dir, &handles);

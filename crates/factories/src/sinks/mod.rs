@@ -27,10 +27,6 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use {tailpost_config as config, tailpost_sink_http as http, tailpost_sink_queues as queues};
 
-/// The attempts before an event holds its key, unless the pipeline file sets them. They are few, because the checkpoint waits
-/// meanwhile, and a held event is tried again.
-const ATTEMPTS_BEFORE_HOLD: u32 = 3;
-
 /// The settings from which a pipeline's sink is created for each session.
 pub struct SinkFactory {
     target: TargetParts,
@@ -88,23 +84,16 @@ impl SinkFactory {
         let with_store = with_store_for_held_events(pipeline);
         let mut factory = Self::new(with_store.as_ref().unwrap_or(pipeline), state_dir);
         factory.has_only_given_up_letters = with_store.is_some();
-        let mut retry = None;
-        match &mut factory.target {
-            TargetParts::Kafka(parts) => {
-                if let Some(topic) = &mut parts.dead_letter_topic {
-                    topic.is_always_created = with_store.is_some();
-                }
-                if pipeline.holds.rejected {
-                    let except = parts.dead_letter_topic.as_ref().map(|topic| topic.name.clone());
-                    parts.unknown_topics = UnknownTopicPolicy::Hold { except };
-                }
+        if let TargetParts::Kafka(parts) = &mut factory.target {
+            if let Some(topic) = &mut parts.dead_letter_topic {
+                topic.is_always_created = with_store.is_some();
             }
-            TargetParts::Http(http) => retry = Some(&mut http.retry),
-            TargetParts::Queue(queue, ..) => retry = Some(&mut queue.sending.retry),
-            TargetParts::RedisExactlyOnce(_) | TargetParts::File(_) | TargetParts::Stdout | TargetParts::Shown(_) => {}
+            if pipeline.holds.rejected {
+                let except = parts.dead_letter_topic.as_ref().map(|topic| topic.name.clone());
+                parts.unknown_topics = UnknownTopicPolicy::Hold { except };
+            }
         }
-        if let Some(retry) = retry.filter(|_| pipeline.holds.rejected) {
-            retry.max_attempts.get_or_insert(ATTEMPTS_BEFORE_HOLD);
+        if pipeline.holds.rejected {
             // A hold needs the same evidence as a dead letter that the event is at fault, and not the whole target.
             factory.on_rejected = ErrorPolicy::DeadLetter;
         }

@@ -126,6 +126,7 @@ fn sink_diagram_box(sink: &SinkReport) -> DiagramBox {
         (sink.retry.as_ref()).map(|retry| format!("tried {}", format_count_with_noun(retry.attempt.into(), "time"))),
         (sink.dead > 0).then(|| format_count_with_noun(sink.dead, "dead letter")),
         (sink.skipped_by_policy > 0).then(|| format!("{} skipped", format_count(sink.skipped_by_policy))),
+        (sink.behind > 0).then(|| format!("{} behind", format_count(sink.behind))),
         (sink.lost > 0).then(|| format!("{} lost", format_count(sink.lost))),
         (!sink.required).then(|| "not required".to_owned()),
     ];

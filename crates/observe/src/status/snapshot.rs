@@ -48,11 +48,9 @@ impl PipelineStatus {
         let mut not_ready = self.list_not_ready_reasons(&facts, &sinks, stall);
         // Another instance, or the next run, may have ended the hold.
         let is_at_work = !facts.state.is_stopped_or_failed() && !matches!(facts.state, State::StandBy { .. });
-        let hold = handles.leading().hold.current().filter(|_| is_at_work);
-        not_ready.extend(
-            hold.iter()
-                .map(|hold| NotReady::new(PipelinePart::Pipeline, hold.describe())),
-        );
+        let hold = handles.hold().filter(|_| is_at_work);
+        let counting_hold = handles.hold_of_counting_sinks().filter(|_| is_at_work);
+        not_ready.extend(counting_hold.map(|hold| NotReady::new(PipelinePart::Pipeline, hold.describe())));
         let (state, since) = facts.displayed_state();
         let (log, saved) = (&facts.log, handles.delivered.saved());
         let (last_error, last_error_at) = facts.last_error.clone().unzip();
@@ -204,6 +202,7 @@ impl PipelineStatus {
             dead: totals.dead_letter_count(),
             skipped_by_policy: totals.skipped.skipped_by_policy_count(),
             lost: totals.lost,
+            behind: sink.hold.events_behind(),
             in_flight_records: in_flight.records,
             oldest_unpublished_seconds: age_seconds(in_flight.oldest_us),
             oldest_event: oldest_event.filter(|_| !pipeline.state.is_stopped_or_failed()),

@@ -49,7 +49,9 @@ impl<S: Sink> Relay<S> {
         let Some(point) = transaction.take_resume_point_to_commit(handled) else {
             return false;
         };
+        // A transactional sink is the only required one, so its report always gives a checkpoint.
         let checkpoint = self.holds.checkpoint_at(point.position.clone(), point.intake);
+        let Some(checkpoint) = checkpoint else { return false };
         if self.gates.prepare_commit(&checkpoint) {
             transaction.prepared = Some((point, checkpoint));
         } else {

@@ -85,10 +85,10 @@ pub enum HaltError {
         obstacle: HoldObstacle,
     },
     #[error(
-        "events are held, and the pipeline file now has other sinks, selects other events or gives other keys. All events \
-         since the start of the hold would be sent again, which `exactly_once` forbids"
+        "events wait in the log because of a hold or a sink that is behind, and the pipeline file now selects other events, \
+         gives other keys or renames the sink. Later events would be sent again, which `exactly_once` forbids"
     )]
-    #[remedy("undo that change until the hold has ended")]
+    #[remedy("undo that change until no event waits")]
     ChangedDuringHold,
     #[error("{error}; it cannot be dead-lettered: {reason}")]
     ProcessWithoutDeadLetter {
@@ -120,6 +120,12 @@ impl HaltError {
             Self::Rejected { at, .. } | Self::NotHeld { at, .. } => Some(at.clone()),
             _ => None,
         }
+    }
+
+    /// Whether the sink has refused more events than it can hold. That can be a fault of its whole target.
+    pub(crate) fn is_limit_of_held_events(&self) -> bool {
+        use HoldObstacle::{TooManyEvents, TooMuchMemory};
+        matches!(self, Self::NotHeld { obstacle, .. } if matches!(obstacle, TooManyEvents | TooMuchMemory))
     }
 
     /// Whether the cause is the schema registry or a change of the pipeline file, and not the event.

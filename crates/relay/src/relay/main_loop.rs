@@ -46,24 +46,13 @@ impl<S: Sink> Relay<S> {
     /// `acked` receives each position that is reached, and is closed at the end. `stop` starts the drain timeout.
     /// `abandon` ends the relay at once.
     pub(crate) async fn run(
-        self,
+        mut self,
         mut batches: mpsc::Receiver<LogBatch>,
         acked: watch::Sender<Option<Checkpoint>>,
         stop: CancellationToken,
         abandon: CancellationToken,
     ) -> RelayOutcome {
-        self.run_with_borrowed_channels(&mut batches, &acked, &stop, &abandon)
-            .await
-    }
-
-    /// Like `run`, but only borrows the channels, so that a new relay can continue with them afterwards.
-    pub(crate) async fn run_with_borrowed_channels(
-        mut self,
-        batches: &mut mpsc::Receiver<LogBatch>,
-        acked: &watch::Sender<Option<Checkpoint>>,
-        stop: &CancellationToken,
-        abandon: &CancellationToken,
-    ) -> RelayOutcome {
+        let (batches, acked, stop, abandon) = (&mut batches, &acked, &stop, &abandon);
         self.last_turn = Instant::now();
         self.operator.handles.reporter.report(Fact::SendingStopped(false));
         let mut around = RelayChannels {

@@ -18,7 +18,7 @@ mod committing;
 mod failures;
 mod gates;
 mod halt;
-mod holds;
+pub(crate) mod holds;
 mod intake;
 mod listeners;
 mod main_loop;
@@ -29,6 +29,7 @@ mod refusal_search;
 mod reports;
 mod sending;
 mod sent_events;
+pub(crate) mod standings;
 mod transaction;
 mod update;
 pub mod window;
@@ -51,6 +52,7 @@ use refusal_search::RefusalSearch;
 pub(crate) use refusal_search::{RefusalSearchProgress, RefusalSearchState};
 use sending::UnsentRecord;
 use sent_events::SentEvents;
+use standings::SinkReporter;
 use tailpost_config::{DeliveryConfig, ErrorPolicies};
 use tailpost_core::report::Failure;
 use tailpost_facts::SinkHandles;
@@ -81,11 +83,11 @@ pub(crate) enum RelayEnd {
     Drained,
     /// The sink failed and cannot be used any more.
     SinkFailed(SinkError),
-    /// An event failed, and its error policy is `halt`.
+    /// An event failed, and can be neither held, skipped nor stored as a dead letter.
     Halted(HaltError),
     /// A new session must read the log again from the checkpoint, for events that this one has held or left out.
     ReadAgain,
-    /// Another instance has taken over the source, so this instance must send nothing more.
+    /// Another instance has taken over the source, or the other sinks no longer wait for this one.
     Abandoned,
     /// The process was suspended for so long that another instance may have taken over the source.
     Suspended { seconds: u64 },
@@ -126,8 +128,7 @@ pub(crate) struct RelayParts<S> {
     /// transactional sink, because its target fences the old instance, and with a local checkpoint, because its lock
     /// cannot be lost.
     pub may_miss_takeover: bool,
-    /// Whether this relay serves the pipeline's only sink, and so decides the pipeline's position alone.
-    pub is_only_sink: bool,
+    pub reporter: SinkReporter,
     /// Whether the sink can acknowledge a record long before the records that were sent earlier.
     pub acks_in_any_order: bool,
 }
@@ -158,12 +159,14 @@ pub(crate) struct Relay<S> {
     last_turn: Instant,
 }
 
-/// The settings that the loop itself reads. [`RelayParts`] explains them.
+/// The settings that the loop itself reads. [`RelayParts`] explains the first ones.
 #[derive(Debug, Clone, Copy)]
 struct RelaySettings {
     drain_timeout: Duration,
     may_miss_takeover: bool,
     is_only_sink: bool,
+    /// False if the sink's next relay starts at the pipeline's position, which another sink may hold further back.
+    resumes_at_own_boundary: bool,
 }
 
 impl<S: Sink> Relay<S> {
@@ -177,13 +180,19 @@ impl<S: Sink> Relay<S> {
         } = parts;
         let listening = ListenerSettings {
             counted: parts.counted,
-            is_only_sink: parts.is_only_sink,
+            reporter: parts.reporter.clone(),
             acks_in_any_order: parts.acks_in_any_order,
         };
         let longest_open = sink.as_exactly_once().map(|sink| sink.max_commit_delay());
         Self {
             intake: BatchCursor::default(),
-            gates: Gates::new(parts.audit_sender, parts.sequences, parts.notes, &window),
+            gates: Gates::new(
+                parts.audit_sender,
+                parts.sequences,
+                parts.notes,
+                &window,
+                &parts.reporter,
+            ),
             processing: ProcessorRunner::new(parts.chain, &handles),
             unsent: None,
             sink,
@@ -205,7 +214,8 @@ impl<S: Sink> Relay<S> {
             settings: RelaySettings {
                 drain_timeout: delivery.drain_timeout,
                 may_miss_takeover: parts.may_miss_takeover,
-                is_only_sink: parts.is_only_sink,
+                is_only_sink: parts.reporter.is_only_sink(),
+                resumes_at_own_boundary: parts.reporter.resumes_at_own_boundary(),
             },
             last_turn: Instant::now(),
         }
@@ -218,4 +228,4 @@ impl<S: Sink> Relay<S> {
 }
 
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;

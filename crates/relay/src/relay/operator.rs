@@ -205,8 +205,8 @@ impl<S: Sink> Relay<S> {
             self.apply_rejection_policy(unsent, refusal);
             return Ok(None);
         }
-        // A restart would lose events, because the next session does not resend them to a sink that is not required.
-        if !self.operator.handles.required {
+        // Without its own frontier, a sink that is not required would not get its other events again.
+        if !self.operator.handles.required && !self.settings.resumes_at_own_boundary {
             return Err(GiveUpRefusal::NotRequired);
         }
         let text = format!("an operator gave up the event at {at}; the sink restarts without it");

@@ -82,7 +82,10 @@ impl RefusalSearchProgress {
     }
 
     /// Whether the last session advanced any sink's search further than all earlier sessions did.
-    pub(crate) fn update_if_any_search_advanced(&mut self, search_state: &[RefusalSearchState]) -> bool {
+    pub(crate) fn update_if_any_search_advanced<'s>(
+        &mut self,
+        search_state: impl IntoIterator<Item = &'s RefusalSearchState>,
+    ) -> bool {
         let mut further = false;
         for ((known, min), search_state) in self.0.iter_mut().zip(search_state) {
             let narrowed = search_state.suspects > 0 && search_state.suspects < *min;
@@ -390,9 +393,8 @@ impl<S: Sink> Relay<S> {
 
     pub(super) fn take_session_progress(&mut self) -> SessionProgress {
         match self.search.reached.take() {
-            // With a single sink, or a sink that commits the position with its records, the next session starts at the
-            // boundary.
-            _ if self.settings.is_only_sink || self.transaction.is_some() => SessionProgress::Boundary {
+            // A sink that commits the position with its records also resumes at its boundary.
+            _ if self.settings.resumes_at_own_boundary || self.transaction.is_some() => SessionProgress::Boundary {
                 unwritten: self.gates.unwritten_audit_line_count(),
             },
             Some(at) => SessionProgress::Event(at),

@@ -20,6 +20,7 @@ use tokio::sync::watch;
 
 use super::halt::HaltError;
 use super::holds::{FailedEvent, KeptEvent};
+use super::standings::publish_checkpoint;
 use super::update::{ReachedPoint, RefusedRecord, RelayUpdate};
 use super::{Relay, RelayEnd};
 
@@ -72,9 +73,8 @@ impl<S: Sink> Relay<S> {
     /// Moves the watermark past the settled events and publishes the position that it reached.
     fn advance_and_publish_acked_position(&mut self, acked: &watch::Sender<Option<Checkpoint>>) {
         let progress = self.gates.advance_watermark(&mut self.window);
-        // Only another sink can hold the checkpoint further back than this relay's last boundary.
         if let (false, Some(last)) = (
-            self.settings.is_only_sink,
+            self.settings.resumes_at_own_boundary,
             self.window.first_seq_after_resume_point().0.checked_sub(1),
         ) && let Some(at) = self.sent.position(Seq(last))
         {
@@ -83,13 +83,10 @@ impl<S: Sink> Relay<S> {
         self.notify_listeners_of_progress(&progress);
         if let Some(position) = progress.position {
             failpoint::hit("ack");
-            let checkpoint = match &mut self.transaction {
+            publish_checkpoint(acked, || match &mut self.transaction {
                 Some(transaction) => transaction.take_checkpoint_before(progress.counted_before),
-                None => Some(self.holds.checkpoint_at(position, progress.intake)),
-            };
-            if checkpoint.is_some() {
-                acked.send_replace(checkpoint);
-            }
+                None => self.holds.checkpoint_at(position, progress.intake),
+            });
         }
     }
 

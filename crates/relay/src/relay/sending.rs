@@ -71,8 +71,9 @@ impl<S: Sink> Relay<S> {
                     let commit_time_us = event.commit_time_us;
                     self.search
                         .start_search_if_at_last_accepted(self.intake.current_position());
-                    let was_held = self.intake.current_event().is_some_and(|(_, mark)| mark.was_held);
-                    self.gates.begin_event(event.receipt.take(), was_held);
+                    let mark = self.intake.current_event().map(|(_, mark)| mark).unwrap_or_default();
+                    self.gates
+                        .begin_event(event.receipt.take(), mark.ordinal, mark.was_held);
                     (chain.process(event), commit_time_us)
                 }
             };
@@ -97,7 +98,8 @@ impl<S: Sink> Relay<S> {
     ) -> bool {
         match processed {
             Ok(ProcessOutcome::Wait) => return false,
-            Ok(ProcessOutcome::Publish(record)) => {
+            Ok(ProcessOutcome::Publish(mut record)) => {
+                self.holds.limit_attempts(&mut record, self.intake.current_position());
                 self.unsent = Some(UnsentRecord::new(OutgoingRecord::Record(record), commit_time_us));
             }
             Ok(ProcessOutcome::Skip(reason)) => {

@@ -99,7 +99,7 @@ impl<P: PartsFactory> Supervisor<P> {
         }
         // Report the session before answering, because the source can hand over batches as soon as it has the checkpoint.
         self.handles.begin_session(from.as_deref());
-        answer.send_checkpoint(from.as_ref().map(Checkpoint::without_frontier));
+        answer.send_checkpoint(from.as_ref().map(Checkpoint::without_frontiers));
         ClaimOutcome::From(from)
     }
 }

@@ -178,7 +178,7 @@ mod tests {
     use tokio_util::sync::CancellationToken;
 
     use super::*;
-    use crate::supervisor::several_sinks::sink_progress::SinkIndex;
+    use crate::relay::standings::SinkIndex;
 
     /// A source whose connections end as the script says, one after another.
     struct Script(Mutex<VecDeque<Connection>>);

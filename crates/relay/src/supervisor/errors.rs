@@ -28,8 +28,6 @@ pub enum PipelineError {
          next start"
     )]
     Suspended { seconds: u64 },
-    #[error("fewer than {size} of {of} sinks acknowledged a batch of events, and `commit_policy` requires that many")]
-    NoQuorum { size: usize, of: usize },
     #[error("a task of the pipeline failed; this is a bug in tailpost")]
     Task(#[from] JoinError),
 }
@@ -79,7 +77,7 @@ impl PipelineError {
             Self::Sink(error) => error.is_setup_error(),
             Self::Checkpoint(error) => error.is_setup_error(),
             Self::Halted(error) => error.is_setup_error(),
-            Self::Suspended { .. } | Self::NoQuorum { .. } | Self::Task(_) => true,
+            Self::Suspended { .. } | Self::Task(_) => true,
         }
     }
 }
@@ -98,10 +96,7 @@ pub(super) enum SessionError {
     #[error("the process was suspended for {seconds} s, so another instance may have taken over")]
     #[retry]
     Suspended { seconds: u64 },
-    #[error("fewer than {size} of {of} sinks acknowledged a batch of events, and `commit_policy` requires that many")]
-    #[retry]
-    NoQuorum { size: usize, of: usize },
-    #[error("held events are released, and the log must be read again for them")]
+    #[error("the log must be read again, for held events or for a sink that is behind")]
     #[retry]
     ReadAgain,
 }
@@ -113,7 +108,7 @@ impl SessionError {
         match self {
             Self::Sink(error) => error.is_transient(),
             Self::Checkpoint(error) => error.is_fenced(),
-            Self::Source(_) | Self::Suspended { .. } | Self::NoQuorum { .. } | Self::ReadAgain => true,
+            Self::Source(_) | Self::Suspended { .. } | Self::ReadAgain => true,
         }
     }
 
@@ -121,13 +116,13 @@ impl SessionError {
         match self {
             Self::Sink(error) => error.is_fenced(),
             Self::Checkpoint(error) => error.is_fenced(),
-            Self::Source(_) | Self::Suspended { .. } | Self::NoQuorum { .. } | Self::ReadAgain => false,
+            Self::Source(_) | Self::Suspended { .. } | Self::ReadAgain => false,
         }
     }
 
     pub(super) fn failed_component(&self) -> PipelinePart {
         match self {
-            Self::Sink(_) | Self::NoQuorum { .. } => PipelinePart::Sink,
+            Self::Sink(_) => PipelinePart::Sink,
             Self::Checkpoint(_) => PipelinePart::Checkpoint,
             Self::Source(_) | Self::Suspended { .. } | Self::ReadAgain => PipelinePart::Pipeline,
         }
@@ -141,7 +136,6 @@ impl From<SessionError> for PipelineError {
             SessionError::Checkpoint(error) => Self::Checkpoint(error),
             SessionError::Source(error) => Self::Source(error),
             SessionError::Suspended { seconds } => Self::Suspended { seconds },
-            SessionError::NoQuorum { size, of } => Self::NoQuorum { size, of },
             SessionError::ReadAgain => unreachable!("a release ends no pipeline"),
         }
     }

@@ -3,7 +3,7 @@
 //!
 //! A failed source resumes after the last batch that it handed over. The in-flight window stays, so nothing is sent
 //! twice. A failed sink ends the *session*: relay, source and checkpoint saver end together, and the next session
-//! starts at the last acknowledged position. The checkpoint store outlives all sessions, and so does its lock, which
+//! starts at the last acknowledged position. One of several sinks can also restart alone (`several_sinks`). The checkpoint store outlives all sessions, and so does its lock, which
 //! keeps other processes out.
 
 pub(crate) mod checkpoint_saver;
@@ -28,8 +28,7 @@ pub use errors::PipelineError;
 use errors::SessionError;
 pub use parts::PartsFactory;
 use pipeline_sink::PipelineSink;
-use session::SessionCarryOver;
-pub use several_sinks::sink_progress::SinkIndex;
+use session::{SessionCarryOver, SinkCarryOver};
 use tailpost_config::backoff::Backoff;
 use tailpost_config::{OnFenced, Pipeline};
 use tailpost_core::report::{Diagnosis, Failure, log_failure};
@@ -40,6 +39,7 @@ use tailpost_stores::checkpoints::CheckpointStore;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
+pub use crate::relay::standings::SinkIndex;
 use crate::relay::{RefusalSearchProgress, RefusalSearchState};
 
 /// How long an instance stands by after it was fenced twice in a row, so that the other instance can work.
@@ -101,7 +101,6 @@ impl<P: PartsFactory> Supervisor<P> {
         loop {
             let settled = self.handles.leading().counts.totals().finished_event_count();
             let from = carry_over.from.clone();
-            let search_state = carry_over.search_state.clone();
             let (next, error) = self.run_session(carry_over).await?;
             carry_over = next;
             let error = match error {
@@ -121,19 +120,16 @@ impl<P: PartsFactory> Supervisor<P> {
                 }
                 Some(error) => return Err(error.into()),
             };
-            // With several sinks, only a new position is progress: the healthy sinks settle the same events again in
-            // each session.
+            // With several sinks, only a new checkpoint is progress: without frontiers, the healthy sinks settle the same
+            // events again in each session.
             let has_moved = self.sinks.len() == 1 || carry_over.from != from;
             if has_moved && self.handles.leading().counts.totals().finished_event_count() > settled {
                 backoff.reset();
                 searches = RefusalSearchProgress::new(self.sinks.len());
                 fenced_before = false;
             }
-            if searches.update_if_any_search_advanced(&carry_over.search_state) {
+            if searches.update_if_any_search_advanced(carry_over.sinks.iter().map(|sink| &sink.search_state)) {
                 backoff.reset();
-            }
-            for ((configured, now), before) in self.sinks.iter().zip(&carry_over.search_state).zip(&search_state) {
-                self.sink_span(configured).in_scope(|| now.log_progress(before));
             }
             // One fencing can come from a transaction that took too long. A second in a row means that another instance
             // is running.
@@ -188,7 +184,10 @@ impl<P: PartsFactory> Supervisor<P> {
             store,
             from,
             recovery: self.recovery,
-            search_state: self.initial_refusal_search_states(),
+            sinks: Vec::from_iter(self.sinks.iter().map(|_| SinkCarryOver {
+                search_state: RefusalSearchState::default(),
+                restart_delays: Backoff::new(self.pipeline.restart),
+            })),
             unsettled: None,
         })
     }
@@ -199,10 +198,6 @@ impl<P: PartsFactory> Supervisor<P> {
             1 => tracing::Span::current(),
             _ => tracing::info_span!("sink", id = configured.pipeline.sink.id()),
         }
-    }
-
-    pub(crate) fn initial_refusal_search_states(&self) -> Vec<RefusalSearchState> {
-        self.sinks.iter().map(|_| RefusalSearchState::default()).collect()
     }
 
     async fn sleep_unless_stopped(&self, wait: Duration) {

@@ -13,7 +13,7 @@ use tailpost_stores::checkpoints::{CheckpointError, CheckpointStore};
 use tailpost_stores::delivered::DeliveryNotes;
 use tailpost_stores::sequences::PipelineSequenceNumbers;
 
-use super::several_sinks::sink_progress::SinkIndex;
+use crate::relay::standings::SinkIndex;
 
 /// Creates the checkpoint store, source, processors and sinks for the supervisor.
 pub trait PartsFactory: Send + Sync + 'static {

@@ -1,13 +1,12 @@
 //! Runs one session: the source, the relays and the checkpoint saver, from their start until one of them fails.
 
-use std::mem;
 use std::sync::Arc;
 
-use tailpost_config::CommitPolicy;
+use tailpost_config::backoff::Backoff;
 use tailpost_core::batch::LogBatch;
 use tailpost_core::position::Checkpoint;
 use tailpost_core::report::{Failure, log_failure};
-use tailpost_facts::{RequiredAccess, SourceHandle};
+use tailpost_facts::SourceHandle;
 use tailpost_sink::{Sink, SinkError};
 use tailpost_source::{BatchSender, CheckpointRequest, LogChannel, RecoveryOverride, SourceError, StartPositionSource};
 use tailpost_stores::checkpoints::{CheckpointError, CheckpointStore};
@@ -22,21 +21,20 @@ use super::claim::ClaimOutcome;
 use super::connect::SourceConnector;
 use super::errors::{PipelineError, SessionError};
 use super::parts::PartsFactory;
-use super::relays::RelayOutcomes;
-use super::several_sinks::optional_sink::{OptionalSinkEnd, OptionalSinkError};
-use super::several_sinks::sink_progress::SinkIndex;
-use crate::relay::window::{InFlightWindow, UnsettledCommit, WindowLimits};
-use crate::relay::{HaltError, RefusalSearchState, RelayEnd, RelayOutcome};
+use super::relays::{NewSink, SessionRelays};
+use crate::relay::standings::{SinkIndex, StandingTable, Standings};
+use crate::relay::window::UnsettledCommit;
+use crate::relay::{HaltError, RefusalSearchState, RelayEnd};
 use crate::supervisor::checkpoint_saver;
 
 /// Capacity of the batch channel from source to relay: just enough for both to work at the same time.
 pub(super) const CHANNEL: usize = 2;
 
-/// A required sink that has been created but not used yet.
-pub(super) struct RequiredSink<S> {
-    pub(super) sink_index: SinkIndex,
-    pub(super) sink: S,
-    pub(super) window: InFlightWindow,
+/// The state that one relay of a sink hands to the next.
+pub(super) struct SinkCarryOver {
+    pub(super) search_state: RefusalSearchState,
+    /// The delays before one of several sinks restarts alone.
+    pub(super) restart_delays: Backoff,
 }
 
 /// The state that one session hands to the next.
@@ -44,8 +42,7 @@ pub(super) struct SessionCarryOver<S> {
     pub(super) store: S,
     pub(super) from: Option<Checkpoint>,
     pub(super) recovery: RecoveryOverride,
-    /// For each sink, the state of the search for a refused record.
-    pub(super) search_state: Vec<RefusalSearchState>,
+    pub(super) sinks: Vec<SinkCarryOver>,
     /// A commit whose outcome is not known.
     pub(super) unsettled: Option<UnsettledCommit>,
 }
@@ -116,32 +113,29 @@ impl<P: PartsFactory> Supervisor<P> {
         let (acked, to_save) = watch::channel(None);
         let last_acked = acked.subscribe();
         let saver = self.start_checkpoint_saver(carry_over.store, to_save, source.confirmed, &signals);
-        let relays = self.start_relays(
-            required,
-            carry_over.search_state,
-            (source.batches, acked),
-            (carry_over.from.as_ref(), is_shared),
-            &signals,
-        );
-        let drain_timeout = self.pipeline.delivery.drain_timeout;
-        let ends = relays
-            .join_all(&signals.stop, drain_timeout, self.tolerated_sink_failures())
-            .await;
+        let table = StandingTable::new(&self.pipeline, carry_over.from.as_ref(), P::Store::IS_DURABLE);
+        let session = SessionRelays {
+            batches: source.batches,
+            acked,
+            standings: Standings::new(table),
+            is_shared,
+            signals: &signals,
+        };
+        let outcomes = self.run_relays(session, required, carry_over.sinks).await;
         signals.stop.cancel();
         let saver = saver.await;
         let source = source.task.await;
         let (store, saved) = saver?;
         let (source_ended, recovery) = source?;
-        let mut ends = ends?;
-        let mut next = SessionCarryOver {
+        let outcomes = outcomes?;
+        let next = SessionCarryOver {
             store,
             from: last_acked.borrow().clone().or(carry_over.from),
             recovery,
-            search_state: self.initial_refusal_search_states(),
-            unsettled: None,
+            sinks: outcomes.carry_over,
+            unsettled: outcomes.unsettled,
         };
-        self.carry_over_relay_state(&mut ends, &mut next);
-        Ok((next, self.most_severe_error(saved, source_ended, ends)?))
+        Ok((next, self.most_severe_error(saved, source_ended, outcomes.ends)?))
     }
 
     fn start_source(
@@ -155,7 +149,7 @@ impl<P: PartsFactory> Supervisor<P> {
         let (confirmed, to_confirm) = watch::channel(None);
         self.handles.begin_session(from.map(|from| &from.position));
         let log = LogChannel {
-            batches: BatchSender::new(batch_sender, from.map(Checkpoint::without_frontier))
+            batches: BatchSender::new(batch_sender, from.map(Checkpoint::without_frontiers))
                 .with_handle(SourceHandle::new(Arc::clone(&self.handles)))
                 .with_shared_read_ahead(self.parts.read_ahead()),
             confirmed: to_confirm,
@@ -221,47 +215,12 @@ impl<P: PartsFactory> Supervisor<P> {
         })
     }
 
-    /// Number of optional sinks or quorum members that may fail permanently while the pipeline continues.
-    fn tolerated_sink_failures(&self) -> usize {
-        match self.pipeline.commit_policy {
-            CommitPolicy::Required => self.sinks.len(),
-            CommitPolicy::Quorum(size) => self.sinks.len() - size,
-        }
-    }
-
-    /// Moves each relay's search state, and a commit with an unknown outcome, into the next session.
-    fn carry_over_relay_state(&self, ends: &mut RelayOutcomes, next: &mut SessionCarryOver<P::Store>) {
-        for (
-            sink_index,
-            RelayOutcome {
-                search_state,
-                unsettled,
-                ..
-            },
-        ) in &mut ends.required
-        {
-            next.search_state[*sink_index] = mem::take(search_state).without_events_up_to(next.from.as_ref());
-            next.unsettled = next.unsettled.take().or(unsettled.take());
-        }
-        // Only quorum members keep their search state: an optional sink never gets the same events again.
-        if self.pipeline.commit_policy != CommitPolicy::Required {
-            for OptionalSinkEnd {
-                sink_index,
-                search_state,
-                ..
-            } in &mut ends.optional
-            {
-                next.search_state[*sink_index] = mem::take(search_state).without_events_up_to(next.from.as_ref());
-            }
-        }
-    }
-
     /// Picks the most severe error among those of the saver, the source and the relays.
     fn most_severe_error(
         &self,
         saved: Result<(), CheckpointError>,
         source_ended: Result<(), SourceError>,
-        ends: RelayOutcomes,
+        ends: Vec<(SinkIndex, RelayEnd)>,
     ) -> Result<Option<SessionError>, PipelineError> {
         let unsaved = match saved {
             Ok(()) => None,
@@ -273,11 +232,10 @@ impl<P: PartsFactory> Supervisor<P> {
             Err(error) => return Err(error.into()),
         };
         let mut failed = Vec::new();
-        for (sink_index, ended) in ends.required {
-            match ended.end {
+        for (sink_index, end) in ends {
+            match end {
                 RelayEnd::Halted(halt) => return Err(self.halt_error_with_sink_name(sink_index, halt).into()),
                 RelayEnd::SinkFailed(error) => {
-                    let error = self.sinks[sink_index].make_runtime_denial_retryable_if_allowed(error);
                     failed.push(SessionError::from(self.error_with_sink_name(sink_index, error)));
                 }
                 RelayEnd::Suspended { seconds } => failed.push(SessionError::Suspended { seconds }),
@@ -295,27 +253,6 @@ impl<P: PartsFactory> Supervisor<P> {
             if worst.as_ref().is_none_or(SessionError::is_transient) {
                 worst = Some(error);
             }
-        }
-        let tolerated_failures = self.tolerated_sink_failures();
-        let mut given_up = 0;
-        for OptionalSinkEnd { sink_index, error, .. } in ends.optional {
-            given_up += usize::from(error.is_some());
-            match error {
-                Some(OptionalSinkError::Suspended { seconds }) => {
-                    worst = worst.or(Some(SessionError::Suspended { seconds }));
-                }
-                Some(OptionalSinkError::Halted(halt)) if given_up > tolerated_failures => {
-                    return Err(self.halt_error_with_sink_name(sink_index, halt).into());
-                }
-                Some(OptionalSinkError::Sink(error)) if given_up > tolerated_failures => {
-                    return Err(self.error_with_sink_name(sink_index, error).into());
-                }
-                Some(OptionalSinkError::Halted(_) | OptionalSinkError::Sink(_)) | None => {}
-            }
-        }
-        if let (true, CommitPolicy::Quorum(size)) = (ends.quorum_lost, self.pipeline.commit_policy) {
-            let of = self.sinks.len();
-            worst = worst.or(Some(SessionError::NoQuorum { size, of }));
         }
         Ok(worst)
     }
@@ -346,32 +283,16 @@ impl<P: PartsFactory> Supervisor<P> {
         }
     }
 
-    /// Creates the required sinks.
-    async fn create_required_sinks(&self) -> Result<Vec<RequiredSink<P::Sink>>, SinkError> {
+    /// Creates the required sinks before the source starts, so that a mistake in their settings leaves nothing behind.
+    async fn create_required_sinks(&self) -> Result<Vec<NewSink<P::Sink>>, SinkError> {
         let mut made = Vec::new();
-        for (sink_index, configured) in self
-            .sinks
-            .iter()
-            .enumerate()
-            .filter(|(_, configured)| configured.is_waited_for)
-        {
-            let commits = configured.pipeline.sink.is_exactly_once();
-            let window = InFlightWindow::new(WindowLimits::from_delivery_config(&self.pipeline.delivery, commits));
-            let made_here = self
-                .sink_span(configured)
-                .in_scope(|| self.parts.create_sink(sink_index, window.acks()));
-            match made_here {
-                Ok(sink) => made.push(RequiredSink {
-                    sink_index,
-                    sink,
-                    window,
-                }),
+        let is_required = |sink_index: &SinkIndex| self.sinks.len() == 1 || self.sinks[*sink_index].handles.required;
+        for sink_index in (0..self.sinks.len()).filter(is_required) {
+            match self.create_sink(sink_index) {
+                Ok(sink) => made.push(sink),
                 Err(error) => {
                     close_sinks(made).await;
-                    return Err(self.error_with_sink_name(
-                        sink_index,
-                        configured.make_denial_retryable_if_allowed(error, RequiredAccess::SinkLogin),
-                    ));
+                    return Err(self.error_with_sink_name(sink_index, error));
                 }
             }
         }
@@ -389,8 +310,8 @@ fn classify_source_end(ended: Result<(), SourceError>) -> Result<Option<SessionE
     }
 }
 
-async fn close_sinks<S: Sink>(required: Vec<RequiredSink<S>>) {
-    for RequiredSink { sink, .. } in required {
+async fn close_sinks<S: Sink>(required: Vec<NewSink<S>>) {
+    for NewSink { sink, .. } in required {
         if let Err(error) = sink.close(Instant::now()).await {
             log_failure!(debug, error = error, "the sink closed with an error");
         }

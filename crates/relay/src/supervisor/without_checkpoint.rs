@@ -35,7 +35,7 @@ impl CheckpointStore for NullCheckpointStore {
     const IS_DURABLE: bool = false;
 
     async fn load(&mut self) -> Result<Option<Checkpoint>, CheckpointError> {
-        Ok(self.0.as_ref().map(Checkpoint::without_frontier))
+        Ok(self.0.as_ref().map(Checkpoint::without_frontiers))
     }
 
     async fn save(&mut self, _position: &Checkpoint) -> Result<(), CheckpointError> {

@@ -28,10 +28,12 @@ pub fn with_given_up_events_store_of(owner: &str, mut pipeline: Pipeline) -> Pip
     pipeline
 }
 
-/// The pipeline with a store for dead letters on its checkpoint's server; `None` if the checkpoint is a file.
+/// The pipeline with a store for dead letters on its checkpoint's server. `None` if the checkpoint is a file, or is in
+/// the Kafka cluster of another sink.
 pub fn with_store_on_checkpoint_server(pipeline: &Pipeline) -> Option<Pipeline> {
     let place = match &pipeline.checkpoint {
         CheckpointConfig::File => return None,
+        CheckpointConfig::Kafka(_) if pipeline.is_copy_for_further_sink => return None,
         CheckpointConfig::Kafka(_) => DeadLetterStorage::Topic(format!(
             "tailpost-given-up.{}{}",
             pipeline.name, pipeline.checkpoint_suffix
@@ -62,7 +64,7 @@ pub fn with_store_for_held_events(pipeline: &Pipeline) -> Option<Pipeline> {
 pub fn with_each_given_up_events_store(pipeline: &Pipeline, state_dir: &Path) -> Vec<Pipeline> {
     let has_file = StateFileKind::GivenUpEvents.path(state_dir, &pipeline.name).exists();
     let in_file = has_file.then(|| with_given_up_events_store(pipeline.clone()));
-    let on_server = with_store_for_held_events(pipeline).filter(Pipeline::has_checkpoint_on_server);
+    let on_server = with_store_for_held_events(pipeline).filter(|storing| !uses_given_up_events_store(storing));
     Vec::from_iter(in_file.into_iter().chain(on_server))
 }
 

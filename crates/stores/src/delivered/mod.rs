@@ -216,10 +216,24 @@ impl DeliveryNotes {
                     continue;
                 }
             }
-            if self.has_cleanup {
+            if self.has_cleanup && receipt.is_filtered.load(Ordering::Relaxed) {
+                unwritten.add(|note| note.add_filtered_row(&receipt.table, receipt.times, &receipt.fingerprint));
+            } else if self.has_cleanup {
                 unwritten.add(|note| note.add_delivered_row(&receipt));
             }
         }
+    }
+
+    /// Whether a row needs the signatures of several sinks.
+    pub fn needs_several_signatures(&self) -> bool {
+        self.signatures > 1
+    }
+
+    /// Signs for a sink that has acknowledged or filtered the rows' events in an earlier session. One sink must still meet an
+    /// event in this session, because only its processors know whether the event is filtered.
+    pub fn sign_rows_of_earlier_session(&self, rows: impl Iterator<Item = Arc<DeliveryReceipt>>) {
+        let rows = rows.filter(|receipt| receipt.left_out.fetch_add(1, Ordering::Relaxed) + 1 < self.signatures);
+        self.settle_rows_for_one_sink(rows.map(|receipt| (receipt, RowOutcome::Acknowledged)));
     }
 
     fn is_signature(&self, outcome: &RowOutcome) -> bool {
@@ -246,9 +260,13 @@ impl DeliveryNotes {
     pub fn confirm_filtered_row_for_one_sink(&self, receipt: Arc<DeliveryReceipt>) {
         if self.deletes_skipped_rows {
             self.settle_rows_for_one_sink(std::iter::once((receipt, RowOutcome::Skipped)));
-        } else if self.has_cleanup && receipt.increment_confirmation_count() == self.signatures {
-            self.lock_unwritten_notes()
-                .add(|note| note.add_filtered_row(&receipt.table, receipt.times, &receipt.fingerprint));
+        } else if self.has_cleanup {
+            // The lock makes the flag visible to the sink that signs last.
+            let mut unwritten = self.lock_unwritten_notes();
+            receipt.is_filtered.store(true, Ordering::Relaxed);
+            if receipt.increment_confirmation_count() == self.signatures {
+                unwritten.add(|note| note.add_filtered_row(&receipt.table, receipt.times, &receipt.fingerprint));
+            }
         }
     }
 

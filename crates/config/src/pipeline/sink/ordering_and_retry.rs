@@ -45,7 +45,7 @@ keys! {
         /// The attempts after which an event is `rejected`.
         max_attempts: Option<u32> = max_attempts_parser()
             .with_default(MAX_ATTEMPTS)
-            .with_documented_default(format!("`{MAX_ATTEMPTS}`, or `unlimited` if `errors.rejected` is `halt`")),
+            .with_documented_default(format!("`{MAX_ATTEMPTS}`; `4` if `errors.rejected` is `hold`, and `unlimited` if it is `halt`")),
         /// A longer attempt is abandoned, and the event is sent again.
         attempt_timeout: Duration = duration(MILLISECOND..=HOUR).with_default("30s"),
         /// The time after which an event is `rejected`, even in an outage. It begins anew at a restart.

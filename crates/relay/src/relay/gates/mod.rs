@@ -21,6 +21,7 @@ use tailpost_stores::audit::AuditSender;
 use tailpost_stores::delivered::DeliveryNotes;
 use tailpost_stores::sequences::PipelineSequenceNumbers;
 
+use super::standings::SinkReporter;
 use super::update::RelayUpdate;
 use super::window::InFlightWindow;
 
@@ -41,6 +42,7 @@ impl Gates {
         sequences: Option<Arc<PipelineSequenceNumbers>>,
         notes: Option<Arc<DeliveryNotes>>,
         window: &InFlightWindow,
+        reporter: &SinkReporter,
     ) -> Self {
         if audit.is_some() {
             window.enable_failed_attempt_tracking();
@@ -48,7 +50,7 @@ impl Gates {
         Self {
             audit: audit.map(AuditGate::new),
             sequences,
-            receipts: notes.map(|notes| ReceiptGate::new(notes, window.acks())),
+            receipts: notes.map(|notes| ReceiptGate::new(notes, window.acks(), reporter.clone())),
         }
     }
 
@@ -62,12 +64,20 @@ impl Gates {
     }
 
     /// Called before an event goes to the processors.
-    pub(super) fn begin_event(&mut self, receipt: Option<Arc<DeliveryReceipt>>, was_held: bool) {
+    pub(super) fn begin_event(&mut self, receipt: Option<Arc<DeliveryReceipt>>, ordinal: u64, was_held: bool) {
         if let Some(audit) = &mut self.audit {
             audit.was_current_event_held = was_held;
         }
         if let Some(receipts) = &mut self.receipts {
-            receipts.begin_event(receipt);
+            receipts.begin_event(receipt, ordinal);
+        }
+    }
+
+    /// Takes the receipts of events that the sink has settled in an earlier session. Each has its event's ordinal.
+    pub(super) fn sign_left_out_rows(&mut self, rows: &mut Vec<(u64, Arc<DeliveryReceipt>)>) {
+        let rows = rows.drain(..);
+        if let Some(receipts) = &mut self.receipts {
+            receipts.sign_left_out_rows(rows);
         }
     }
 

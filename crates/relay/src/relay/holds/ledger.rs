@@ -1,13 +1,16 @@
-//! Decides which checkpoint may be saved while events are held, and which events a session leaves out after such a
-//! checkpoint. It does no I/O, and knows no keys.
+//! Decides how far one sink has got while it holds events, and which events it leaves out because an earlier session has
+//! settled them. It does no I/O, and knows no keys.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
 
 use tailpost_core::batch::LogBatch;
-use tailpost_core::position::{Checkpoint, Frontier, HeldEvent, HeldEvents, LogCoordinates, LogPosition, Tally};
+use tailpost_core::position::{Checkpoint, Frontier, HeldEvent, HeldEvents, Tally};
+use tailpost_core::receipt::DeliveryReceipt;
 use tailpost_core::skip::SkipCounts;
 use tailpost_facts::progress::IntakeCount;
+
+use crate::relay::standings::{Place, Standing, measure_log_bytes};
 
 /// A log that is this much longer than the frontier says, and has not brought its events, does not have them.
 const LOG_BYTES_TOLERANCE: u64 = 1 << 30;
@@ -16,20 +19,13 @@ const LOG_BYTES_TOLERANCE: u64 = 1 << 30;
 #[derive(Debug, Clone, Copy, Default)]
 pub(in crate::relay) struct EventMark {
     /// The number of events before it.
-    pub(super) ordinal: u64,
+    pub(in crate::relay) ordinal: u64,
     check: u32,
     /// The intake up to this event, or up to its latest retry.
     pub(in crate::relay) intake: IntakeCount,
     pub(in crate::relay) is_retry: bool,
     /// Whether an earlier session has held the event.
     pub(in crate::relay) was_held: bool,
-}
-
-/// A position from which the log can be read again.
-#[derive(Debug)]
-struct Place {
-    checkpoint: Checkpoint,
-    tally: Tally,
 }
 
 /// An event that a checkpoint must list, if its frontier lies after the event.
@@ -57,9 +53,9 @@ struct InheritedFrontier {
 #[derive(Debug)]
 pub(super) struct OtherEvents;
 
+/// The ledger counts events and batches from the start of its relay.
 #[derive(Debug)]
 pub(super) struct FrontierLedger {
-    selection: u32,
     intake: IntakeCount,
     /// The position of the last checkpoint. No later checkpoint lies before it.
     saved: Option<Arc<Place>>,
@@ -70,32 +66,29 @@ pub(super) struct FrontierLedger {
     inherited: Option<InheritedFrontier>,
     /// Whether the next session must send all events after `saved`.
     is_refuted: bool,
+    /// The receipts of the events that the last batch has lost to the inherited frontier, with their ordinals.
+    pub(super) left_out_rows: Vec<(u64, Arc<DeliveryReceipt>)>,
 }
 
 impl FrontierLedger {
-    /// The frontier of `from` is ignored unless it was made with the same `selection`.
-    pub(super) fn new(from: Option<&Checkpoint>, selection: u32) -> Self {
-        let frontier = from.and_then(|from| from.history.frontier.as_deref());
-        let start = from.map(|from| {
-            Arc::new(Place {
-                checkpoint: from.without_frontier(),
-                tally: Tally::default(),
-            })
-        });
+    /// `from` is `None` if the pipeline has no checkpoint yet.
+    pub(super) fn new(from: Option<&Standing>) -> Self {
+        let start = from.map(|from| Arc::new(Place::at_start(&from.base.checkpoint)));
+        let frontier = from.map(|from| &from.frontier);
         Self {
-            selection,
             intake: IntakeCount::default(),
             batch_ends: start.iter().cloned().collect(),
             saved: start,
             entries: VecDeque::new(),
             inherited: frontier
-                .filter(|frontier| frontier.selection == selection)
+                .filter(|frontier| frontier.tally.events > 0)
                 .map(|frontier| InheritedFrontier {
                     tally: frontier.tally,
                     to_come: frontier.held.0.iter().copied().collect(),
                     has_left_out_events: false,
                 }),
             is_refuted: false,
+            left_out_rows: Vec::new(),
         }
     }
 
@@ -113,7 +106,8 @@ impl FrontierLedger {
                 was_held: false,
             }
         }));
-        intake.tally.log_bytes += self.measure_log_bytes(batch);
+        intake.tally.log_bytes += measure_log_bytes(self.last_batch_end(), batch);
+        intake.batches += 1;
         if let Some(inherited) = &self.inherited
             && self.intake.tally.events < inherited.tally.events
         {
@@ -122,7 +116,9 @@ impl FrontierLedger {
             } else if inherited.has_left_out_events {
                 return Err(OtherEvents);
             } else {
-                tracing::warn!("the log no longer has the events of the last hold; all its present events are sent");
+                tracing::warn!(
+                    "the log no longer has the events that were sent after the checkpoint; all its events are sent"
+                );
                 self.inherited = None;
             }
         }
@@ -132,19 +128,9 @@ impl FrontierLedger {
         self.batch_ends.push_back(Arc::new(Place {
             checkpoint: batch.end.clone(),
             tally: intake.tally,
+            batches: intake.batches,
         }));
         Ok(marks)
-    }
-
-    fn measure_log_bytes(&self, batch: &LogBatch) -> u64 {
-        let last = self.batch_ends.back().map(|last| last.checkpoint.log_coordinates());
-        let LogCoordinates { file, offset } = batch.end.log_coordinates();
-        match (batch.end.log_position(), last) {
-            // The coordinates of an oplog are times.
-            (LogPosition::Mongodb(_), _) => batch.events.iter().map(|event| event.byte_len() as u64).sum(),
-            (_, Some(last)) if last.file == file => offset.saturating_sub(last.offset),
-            _ => 0,
-        }
     }
 
     fn leave_out_settled_events(&mut self, batch: &mut LogBatch, marks: &mut VecDeque<EventMark>) {
@@ -152,7 +138,7 @@ impl FrontierLedger {
             return;
         };
         let mut all_marks = std::mem::take(marks).into_iter();
-        batch.events.retain(|_| {
+        batch.events.retain_mut(|event| {
             let Some(mark) = all_marks.next() else { return true };
             let listed = inherited
                 .to_come
@@ -166,6 +152,9 @@ impl FrontierLedger {
             let was_held = listed.is_some();
             let is_kept = was_held || mark.ordinal >= inherited.tally.events;
             inherited.has_left_out_events |= !is_kept;
+            let receipt = event.receipt.take_if(|_| !is_kept);
+            self.left_out_rows
+                .extend(receipt.map(|receipt| (mark.ordinal, receipt)));
             marks.extend(is_kept.then_some(EventMark { was_held, ..mark }));
             is_kept
         });
@@ -253,15 +242,15 @@ impl FrontierLedger {
         first.map_or(0, |first| self.intake.tally.since(first.before.tally).log_bytes)
     }
 
-    /// Makes each further checkpoint the last one's position without a frontier.
+    /// Makes each further standing the last one's position without a frontier.
     pub(super) fn refute(&mut self) {
         self.is_refuted = true;
     }
 
-    /// The checkpoint to save, now that each event before `position` is settled or held. `intake` belongs to that position.
-    pub(super) fn checkpoint_at(&mut self, position: Checkpoint, intake: IntakeCount) -> Checkpoint {
+    /// The sink's standing, now that each event before `position` is settled or held. `intake` belongs to that position.
+    pub(super) fn standing_at(&mut self, position: Checkpoint, intake: IntakeCount) -> Standing {
         if let Some(saved) = self.saved.as_ref().filter(|_| self.is_refuted) {
-            return saved.checkpoint.clone();
+            return Standing::at(Arc::clone(saved));
         }
         let tally = intake.tally;
         while self
@@ -284,34 +273,32 @@ impl FrontierLedger {
             (_, None) => Arc::new(Place {
                 checkpoint: position,
                 tally,
+                batches: intake.batches,
             }),
         };
-        let mut checkpoint = base.checkpoint.clone();
-        checkpoint.history.frontier = self.frontier_between(base.tally, tally).map(Arc::new);
-        self.saved = Some(base);
-        checkpoint
+        let frontier = self.frontier_between(base.tally, tally);
+        self.saved = Some(Arc::clone(&base));
+        Standing { base, frontier }
     }
 
-    fn frontier_between(&self, base: Tally, reached: Tally) -> Option<Frontier> {
+    fn frontier_between(&self, base: Tally, reached: Tally) -> Frontier {
         let inherited = self.inherited.as_ref();
         let tally = inherited.map_or_else(|| reached.since(base), |inherited| inherited.tally);
-        (tally.events > 0).then(|| {
-            let indexed = self.entries.iter().map(|entry| (entry.ordinal - base.events, entry));
-            let inside = indexed.take_while(|(index, _)| *index < tally.events);
-            let met = inside.map(|(index, entry)| HeldEvent {
-                // The limit of the held log keeps it far smaller. A wrong index would fail the event's check.
-                index: index as u32,
-                ..entry.listed
-            });
-            let to_come = inherited
-                .into_iter()
-                .flat_map(|inherited| inherited.to_come.iter().copied());
-            Frontier {
-                tally,
-                selection: self.selection,
-                held: HeldEvents(met.chain(to_come).collect()),
-            }
-        })
+        let indexed = self.entries.iter().map(|entry| (entry.ordinal - base.events, entry));
+        let inside = indexed.take_while(|(index, _)| *index < tally.events);
+        let met = inside.map(|(index, entry)| HeldEvent {
+            // The limit of the held log keeps it far smaller. A wrong index would fail the event's check.
+            index: index as u32,
+            ..entry.listed
+        });
+        let to_come = inherited
+            .into_iter()
+            .flat_map(|inherited| inherited.to_come.iter().copied());
+        Frontier {
+            tally,
+            held: HeldEvents(met.chain(to_come).collect()),
+            unacknowledged: Vec::new(),
+        }
     }
 }
 
@@ -337,15 +324,16 @@ mod tests {
     use super::*;
     use crate::relay::tests::batch;
 
-    /// The checkpoint after the events 1 to 6, of which 2 and 5 are held.
-    fn holding() -> Checkpoint {
-        let mut ledger = FrontierLedger::new(Some(&batch(0..=0, None).end), 7);
+    /// The standing after the events 1 to 6, of which 2 and 5 are held.
+    fn holding() -> Standing {
+        let start = Standing::at(Arc::new(Place::at_start(&batch(0..=0, None).end)));
+        let mut ledger = FrontierLedger::new(Some(&start));
         let mut all = batch(1..=6, None);
         let marks = ledger.take_batch(&mut all).unwrap();
         for held in [1, 4] {
             ledger.hold(&marks[held], 0, 0).unwrap();
         }
-        ledger.checkpoint_at(all.end, ledger.intake())
+        ledger.standing_at(all.end, ledger.intake())
     }
 
     /// The ordinals of the events that the ledger leaves in the batch.
@@ -358,7 +346,7 @@ mod tests {
     #[test]
     fn only_the_held_and_the_later_events_are_taken_again_in_batches_of_any_size() {
         for cut in 1..8 {
-            let mut ledger = FrontierLedger::new(Some(&holding()), 7);
+            let mut ledger = FrontierLedger::new(Some(&holding()));
             let parts = [1..=cut, cut + 1..=8].map(|numbers| taken(&mut ledger, batch(numbers, None)).unwrap());
             assert_eq!(parts.concat(), [1, 4, 6, 7]);
         }
@@ -367,10 +355,10 @@ mod tests {
     #[test]
     fn a_released_event_leaves_the_list_while_the_position_waits_for_the_proof() {
         let saved = holding();
-        let mut ledger = FrontierLedger::new(Some(&saved), 7);
+        let mut ledger = FrontierLedger::new(Some(&saved));
         taken(&mut ledger, batch(1..=3, None));
-        let next = ledger.checkpoint_at(batch(1..=3, None).end, ledger.intake());
-        let [before, after] = [saved, next].map(|checkpoint| checkpoint.history.frontier.unwrap());
+        let next = ledger.standing_at(batch(1..=3, None).end, ledger.intake());
+        let [before, after] = [saved, next].map(|standing| standing.frontier);
         assert_eq!((after.tally, &after.held.0[..]), (before.tally, &before.held.0[1..]));
     }
 
@@ -382,20 +370,19 @@ mod tests {
             newer
         };
         for other in [newer(), batch(5..=7, None)] {
-            let mut ledger = FrontierLedger::new(Some(&holding()), 7);
+            let mut ledger = FrontierLedger::new(Some(&holding()));
             taken(&mut ledger, batch(1..=3, None));
             assert_eq!(taken(&mut ledger, other), None);
             ledger.refute();
-            let saved = ledger.checkpoint_at(newer().end, ledger.intake());
-            assert_eq!(saved, holding().without_frontier());
+            let saved = ledger.standing_at(newer().end, ledger.intake());
+            assert_eq!(saved.base.checkpoint, holding().base.checkpoint);
+            assert_eq!(saved.frontier, Frontier::default());
         }
     }
 
     #[test]
-    fn a_frontier_is_ignored_if_the_first_batch_or_the_selection_differs() {
-        for (selection, numbers) in [(7, 11..=13), (8, 1..=3)] {
-            let mut ledger = FrontierLedger::new(Some(&holding()), selection);
-            assert_eq!(taken(&mut ledger, batch(numbers, None)).unwrap(), [0, 1, 2]);
-        }
+    fn a_frontier_is_ignored_if_the_first_batch_differs() {
+        let mut ledger = FrontierLedger::new(Some(&holding()));
+        assert_eq!(taken(&mut ledger, batch(11..=13, None)).unwrap(), [0, 1, 2]);
     }
 }

@@ -6,7 +6,7 @@
 
 mod keys;
 mod ledger;
-mod limits;
+pub(crate) mod limits;
 mod retries;
 
 use std::collections::VecDeque;
@@ -33,13 +33,18 @@ use tailpost_facts::BlockingEvent;
 use tailpost_facts::progress::IntakeCount;
 use tailpost_processors::ProcessError;
 use tailpost_sink::Sink;
+use tailpost_stores::dead_letters::given_up::{uses_given_up_events_store, with_store_for_held_events};
 use tokio::time::Instant;
 
 use super::halt::{HaltError, UNSENT};
 use super::intake::ResumePoint;
+use super::standings::SinkReporter;
 use super::window::now_unix_us;
 use super::{Relay, RelayEnd};
 
+/// The attempts before an event holds its key, unless the pipeline file sets them. They take a few seconds. So a target that
+/// fails now and then causes no hold, and the other keys seldom fill the in-flight window meanwhile.
+const ATTEMPTS_BEFORE_HOLD: u32 = 4;
 const FIRST_RETRY_DELAY: Duration = Duration::from_secs(1);
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(30);
 /// A transaction cannot send a record apart from the others, so each refusal that only the target finds ends the session.
@@ -51,8 +56,13 @@ pub(crate) struct Holds {
     pub(super) policies: HoldPolicies,
     /// Whether a given-up event goes into a file that the pipeline file does not name.
     pub(super) gives_up_into_local_file: bool,
+    /// `None` if the sink holds no refused record, or has its own limit.
+    max_attempts: Option<u32>,
+    /// The sink's id; `None` if the pipeline has only one sink.
+    shown_sink: Option<String>,
     order: HeldOrder,
     ledger: FrontierLedger,
+    reporter: SinkReporter,
     keys: HeldKeys,
     /// Whether the first checkpoint has a frontier for other settings, and the first batch is still to come.
     has_outdated_frontier: bool,
@@ -74,21 +84,25 @@ pub(super) struct FailedEvent {
 }
 
 impl Holds {
-    /// For a session of this pipeline that begins at `from`.
-    pub(crate) fn new(pipeline: &Pipeline, from: Option<&Checkpoint>) -> Self {
-        let scope = pipeline.source.selection_patterns();
-        let settings =
-            [&scope.prefixes, &scope.outboxes, &scope.tables].map(|set| Vec::from_iter(set.iter().cloned()).join("\0"));
-        let sinks = Vec::from_iter(pipeline.sinks().map(SinkConfig::id)).join("\0");
-        let selection = crc32fast::hash(format!("{}\n{sinks}", settings.join("\n")).as_bytes());
-        let frontier = from.and_then(|from| from.history.frontier.as_deref());
+    /// `pipeline` has only the reporter's sink.
+    pub(crate) fn new(pipeline: &Pipeline, reporter: SinkReporter) -> Self {
+        let retry = match &pipeline.sink {
+            SinkConfig::Http(http) => Some(&http.retry),
+            SinkConfig::Queue(queue) => Some(&queue.sending.retry),
+            SinkConfig::Kafka(_) | SinkConfig::File(_) | SinkConfig::Stdout(_) => None,
+        };
+        let tries_for_ever = retry.is_some_and(|retry| retry.max_attempts.is_none());
         Self {
             policies: pipeline.holds,
-            gives_up_into_local_file: pipeline.dead_letter.is_none() && !pipeline.has_checkpoint_on_server(),
+            gives_up_into_local_file: with_store_for_held_events(pipeline)
+                .is_some_and(|storing| uses_given_up_events_store(&storing)),
+            max_attempts: (pipeline.holds.rejected && tries_for_ever).then_some(ATTEMPTS_BEFORE_HOLD),
+            shown_sink: (!reporter.is_only_sink()).then(|| pipeline.sink.id().to_owned()),
             order: HeldOrder::of_sink(pipeline.sink.ordering()),
-            ledger: FrontierLedger::new(from, selection),
+            ledger: FrontierLedger::new(reporter.start()),
             keys: HeldKeys::default(),
-            has_outdated_frontier: frontier.is_some_and(|frontier| frontier.selection != selection),
+            has_outdated_frontier: reporter.take_has_outdated_frontier(),
+            reporter,
             look_at: Instant::now(),
             log_lines: LogLineQuota::default(),
         }
@@ -100,14 +114,25 @@ impl Holds {
         self.ledger.event_count() > 0
     }
 
-    /// See [`FrontierLedger::checkpoint_at`].
-    pub(super) fn checkpoint_at(&mut self, position: Checkpoint, intake: IntakeCount) -> Checkpoint {
+    /// Makes the sink give a failing record back after a few attempts, if its event can be held.
+    #[inline]
+    pub(super) fn limit_attempts(&self, record: &mut Record, at: Option<&EventPosition>) {
+        if let (Some(max), Some(metadata)) = (self.max_attempts, &mut record.metadata)
+            && at.is_some_and(|at| !at.is_backfilled())
+        {
+            metadata.retry.max_attempts.get_or_insert(max);
+        }
+    }
+
+    /// Notes that each event before `position` is settled or held. Returns the pipeline's checkpoint; `None` while a required sink
+    /// has no position yet.
+    pub(super) fn checkpoint_at(&mut self, position: Checkpoint, intake: IntakeCount) -> Option<Checkpoint> {
         let before = self.ledger.event_count();
-        let checkpoint = self.ledger.checkpoint_at(position, intake);
+        let standing = self.ledger.standing_at(position, intake);
         if self.ledger.event_count() < before {
             self.look_at = Instant::now();
         }
-        checkpoint
+        self.reporter.report_standing(standing)
     }
 
     pub(super) fn intake(&self) -> IntakeCount {
@@ -164,7 +189,9 @@ impl<S: Sink> Relay<S> {
                 self.halt(HaltError::ChangedDuringHold);
                 return None;
             }
-            tracing::warn!("the pipeline file has changed during a hold, so the events since its start are sent again");
+            tracing::warn!(
+                "the pipeline file has changed, so the sink gets all events after the checkpoint, also those that it has"
+            );
         }
         // A refill must begin at the checkpoint's position, and not where the source has got to.
         if batch.end.backfill_position().is_some() && !self.holds.keys.is_empty() {
@@ -173,10 +200,9 @@ impl<S: Sink> Relay<S> {
             return None;
         }
         let marks = self.holds.ledger.take_batch(batch).ok();
+        self.gates.sign_left_out_rows(&mut self.holds.ledger.left_out_rows);
         if marks.is_none() {
-            tracing::warn!(
-                "the log has other events than during the hold, so the events since its start are sent again"
-            );
+            tracing::warn!("the log has other events than before, so all events after the checkpoint are sent again");
             self.drop_frontier_and_read_again();
         }
         marks
@@ -337,6 +363,7 @@ impl<S: Sink> Relay<S> {
             id: (record.and_then(|record| text(chain.event_id(record)))).unwrap_or_else(|| position.clone()),
             event_type: record.and_then(|record| text(chain.event_type(record))),
             key: record.and_then(|record| text(record.unencoded_key()?)),
+            sink: self.holds.shown_sink.clone(),
             position,
             events_behind: 0,
             cause: match (&failed.kept, &failed.refusal) {
@@ -362,7 +389,9 @@ impl<S: Sink> Relay<S> {
 
     fn with_remedies_of_hold(&self, cause: Diagnosis, position: &str) -> Diagnosis {
         let pipeline = quote_for_shell(&self.operator.handles.pipeline);
-        let command = format!("tailpost give-up {pipeline} {}", quote_for_shell(position));
+        let sink = (self.holds.shown_sink.as_deref()).map(|id| format!(" --sink {}", quote_for_shell(id)));
+        let (position, sink) = (quote_for_shell(position), sink.unwrap_or_default());
+        let command = format!("tailpost give-up {pipeline} {position}{sink}");
         let give_up = if self.holds.gives_up_into_local_file {
             format!("`{command} --yes` makes the event a dead letter in a file of the state directory")
         } else {

@@ -151,7 +151,7 @@ impl<S: Sink> Relay<S> {
         let (commit_time_us, is_given_up) = (blocker.commit_time_us, blocker.is_given_up());
         let mark = holds.ledger.begin_retry(&blocker.mark);
         self.intake.begin_retry(end, blocker.at.clone(), mark);
-        self.gates.begin_event(blocker.receipt.take(), true);
+        self.gates.begin_event(blocker.receipt.take(), mark.ordinal, true);
         if blocker.has_ended_session && !is_given_up {
             self.sink.isolate_record(self.window.next_seq());
         }

@@ -16,6 +16,7 @@ use recent::RecentEventsListener;
 use spans::SpanListener;
 use tailpost_facts::SinkHandles;
 
+use super::standings::SinkReporter;
 use super::update::RelayUpdate;
 
 pub(super) trait RelayListener: fmt::Debug + Send {
@@ -28,11 +29,11 @@ pub(super) trait RelayListener: fmt::Debug + Send {
 pub(super) struct RelayListeners(Vec<Box<dyn RelayListener>>);
 
 /// The facts about a relay that its listeners need.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug)]
 pub(super) struct ListenerSettings {
     /// Number of events that an earlier session already counted as received and that the source will deliver again.
     pub(super) counted: u64,
-    pub(super) is_only_sink: bool,
+    pub(super) reporter: SinkReporter,
     /// Whether later records can be acknowledged long before earlier ones.
     pub(super) acks_in_any_order: bool,
 }

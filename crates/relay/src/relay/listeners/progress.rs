@@ -4,9 +4,11 @@ use std::sync::Arc;
 
 use tailpost_core::acks::Seq;
 use tailpost_core::batch::LogBatch;
+use tailpost_core::position::Position;
 use tailpost_facts::{Counter, Fact, SinkHandles};
 
 use super::{ListenerSettings, RelayListener};
+use crate::relay::standings::SinkReporter;
 use crate::relay::update::{ReachedPoint, RelayUpdate};
 
 #[derive(Debug)]
@@ -14,8 +16,7 @@ pub(super) struct ProgressReporter {
     handles: Arc<SinkHandles>,
     /// Number of coming events that an earlier session already counted as received.
     counted: u64,
-    /// With several sinks, the fan-out shows the pipeline's position instead.
-    is_only_sink: bool,
+    reporter: SinkReporter,
     watermark: Seq,
 }
 
@@ -26,7 +27,7 @@ impl ProgressReporter {
         Self {
             handles: Arc::clone(handles),
             counted: settings.counted,
-            is_only_sink: settings.is_only_sink,
+            reporter: settings.reporter,
             watermark: Seq(0),
         }
     }
@@ -36,14 +37,18 @@ impl ProgressReporter {
         let again = received.min(self.counted);
         self.counted -= again;
         self.handles.counts.update(|totals| totals.received += received - again);
-        self.handles.reporter.report(Fact::BatchTaken(&batch.end));
+        // With several sinks, the fan-out takes the batches from the source.
+        if self.reporter.is_only_sink() {
+            self.handles.reporter.report(Fact::BatchTaken(&batch.end));
+        }
     }
 
     fn report_progress(&mut self, reached: &ReachedPoint<'_>) {
         let ReachedPoint { progress, window, .. } = reached;
         self.handles.record_finished_events(progress);
-        if let (true, Some(position)) = (self.is_only_sink, &progress.position) {
-            self.handles.reporter.report(Fact::Acked(position));
+        if let Some(position) = &progress.position {
+            let show = |position: &Position| self.handles.reporter.report(Fact::Acked(position));
+            self.reporter.report_passed(position, progress.intake, show);
         }
         if self.watermark != window.first_unfinished_seq() {
             self.watermark = window.first_unfinished_seq();

@@ -11,6 +11,8 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
+use super::standings::{StandingTable, Standings};
+
 mod audit;
 mod dead_letters;
 mod halts;
@@ -170,11 +172,28 @@ fn pipeline(errors: &str) -> Pipeline {
 
 /// `more` has further keys of `spec`, each after a comma.
 fn pipeline_with(errors: &str, more: &str) -> Pipeline {
+    let sink = "{type: kafka, config: {id: k, brokers: 'h:1'}}";
+    Pipeline {
+        holds: config::HoldPolicies::default(),
+        ..pipeline_of(sink, errors, more)
+    }
+}
+
+/// A pipeline with the sinks `s0`, `s1` and so on. `required` has each one's setting.
+pub(crate) fn pipeline_with_sinks(required: &[bool], more: &str) -> Pipeline {
+    let sinks = required.iter().enumerate().map(|(number, is_required)| {
+        let optional = if *is_required { "" } else { ", required: false" };
+        format!("{{type: kafka, config: {{id: s{number}, brokers: 'h{number}:1'{optional}}}}}")
+    });
+    pipeline_of(&Vec::from_iter(sinks).join(", "), "", more)
+}
+
+fn pipeline_of(sinks: &str, errors: &str, more: &str) -> Pipeline {
     let text = format!(
         "{{apiVersion: tailpost/v1, kind: Pipeline, metadata: {{name: p}}, spec: {{\
          source: {{type: postgres, config: {{id: s, dsn: 'postgres://u@h/d', slot: s, publication: p, outbox: {{prefixes: [o]}}}}}}, \
          processors: [{{type: outbox, default_topic: t, raw_payload: true}}], \
-         sinks: [{{type: kafka, config: {{id: k, brokers: 'h:1'}}}}], \
+         sinks: [{sinks}], \
          errors: {{{errors}}}, delivery: {{drain_timeout: 5s}}{more}}}}}"
     );
     let folder = tempfile::tempdir().unwrap();
@@ -260,6 +279,11 @@ fn start_with(
     });
     let acks = window.acks();
     let sink = ScriptedSink(Arc::new(Mutex::new(script)));
+    let mut all_sinks = pipeline.clone();
+    if !is_only_sink {
+        all_sinks.further_sinks = pipeline_with_sinks(&[true, false], "").further_sinks;
+    }
+    let reporter = Standings::new(StandingTable::new(&all_sinks, None, is_only_sink)).reporter_for(0);
     let relay = Relay::new(RelayParts {
         sequences: None,
         chain: ProcessorChain::new(pipeline),
@@ -267,7 +291,7 @@ fn start_with(
         sink: sink.clone(),
         window,
         policies: pipeline.errors,
-        holds: Holds::new(pipeline, None),
+        holds: Holds::new(pipeline, reporter.clone()),
         delivery: pipeline.delivery,
         handles: Arc::clone(&handles),
         notes: None,
@@ -277,7 +301,7 @@ fn start_with(
         counted: 0,
         may_miss_takeover: false,
         acks_in_any_order: false,
-        is_only_sink,
+        reporter,
     });
     let (sender, receiver) = mpsc::channel(4);
     let (acked_sender, acked) = watch::channel(None);
@@ -323,7 +347,7 @@ fn event(number: u64, valid: bool) -> ChangeEvent {
 }
 
 /// A batch of these events that ends the transaction.
-pub(super) fn batch(numbers: std::ops::RangeInclusive<u64>, invalid: Option<u64>) -> LogBatch {
+pub(crate) fn batch(numbers: std::ops::RangeInclusive<u64>, invalid: Option<u64>) -> LogBatch {
     LogBatch {
         events: numbers.map(|number| event(number, Some(number) != invalid)).collect(),
         skipped: SkipCounts::default(),

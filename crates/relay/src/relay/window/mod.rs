@@ -412,7 +412,7 @@ impl InFlightWindow {
 }
 
 /// The current time in microseconds since 1970.
-pub(super) fn now_unix_us() -> i64 {
+pub(crate) fn now_unix_us() -> i64 {
     let now = std::time::SystemTime::now()
         .duration_since(std::time::UNIX_EPOCH)
         .unwrap_or_default();

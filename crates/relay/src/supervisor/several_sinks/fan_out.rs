@@ -1,222 +1,209 @@
-//! Feeds several sinks from one source. Each sink gets every batch through its own channel, and has its own relay,
-//! order and watermark. The commit policy decides when the pipeline's position advances.
-//!
-//! The source waits for a *required* sink, whose failure ends the session for all sinks. An *optional* sink is never
-//! waited for: it misses batches while its channel is full, restarts by itself, and counts the events that it loses.
-//! With a quorum all sinks run like optional sinks, and the source waits until a quorum of them has room.
+//! The loop that hands each batch of the source to the lanes, and starts their relays.
 
-use std::future::{Future, poll_fn};
-use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::task::Poll;
+use std::future::pending;
+use std::sync::Arc;
+use std::time::Duration;
 
-use tailpost_config::CommitPolicy;
+use futures_util::future::select_all;
 use tailpost_core::batch::LogBatch;
 use tailpost_core::position::Checkpoint;
-use tailpost_facts::{Fact, PipelineHandles, SinkHandles};
-use tokio::sync::mpsc::error::TrySendError;
+use tailpost_facts::{Fact, Obstacle};
 use tokio::sync::{mpsc, watch};
-use tokio::task::JoinSet;
-use tokio_util::sync::CancellationToken;
+use tokio::task::{JoinError, JoinSet};
+use tokio::time::{Instant, sleep_until};
+use tracing::Instrument;
 
-use super::sink_progress::{SinkIndex, SinkProgress};
-use crate::supervisor::pipeline_sink::PipelineSink;
-use crate::supervisor::session::CHANNEL;
+use super::ending::Ending;
+use super::lane::{Lane, LaneState};
+use super::queue::{BatchQueue, QueuedBatch};
+use crate::relay::standings::{Place, SinkIndex, Standings};
+use crate::relay::{RelayEnd, RelayOutcome};
+use crate::supervisor::Supervisor;
+use crate::supervisor::parts::PartsFactory;
+use crate::supervisor::relays::{NewSink, RelayOutcomes, SessionRelays};
+use crate::supervisor::session::{CHANNEL, SessionSignals, SinkCarryOver};
 
-/// Number of batches that may queue for a sink that the source does not wait for. A batch holds at most 256 KiB, or a
-/// single larger event.
-const OPTIONAL_CHANNEL: usize = 32;
+/// How often the lanes are judged.
+const LOOK_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Combines the progress of all sinks of one session into the pipeline's position.
-#[derive(Debug)]
-pub(in crate::supervisor) struct ProgressCombiner {
-    state: Mutex<CombinedProgress>,
-    handles: Arc<PipelineHandles>,
-    /// Cancelled when too many sinks have lost the same batch, so that a new session must read it again.
-    quorum_lost: CancellationToken,
+pub(in crate::supervisor) struct FanOut<'a, P> {
+    pub(super) supervisor: &'a Supervisor<P>,
+    pub(super) signals: &'a SessionSignals,
+    pub(super) standings: Standings,
+    pub(super) lanes: Vec<Lane>,
+    relays: JoinSet<(SinkIndex, RelayOutcome)>,
+    acked: watch::Sender<Option<Checkpoint>>,
+    is_shared: bool,
+    /// The end of the last batch, or else the session's start.
+    pub(super) head: Option<Arc<Place>>,
+    pub(super) is_source_behind: bool,
+    pub(super) has_source_ended: bool,
+    /// Whether a sink that the commit policy needs is as far behind as it may be.
+    pub(super) must_all_wait: bool,
+    pub(super) ending: Ending,
+    pub(super) outcomes: RelayOutcomes,
 }
 
-#[derive(Debug)]
-struct CombinedProgress {
-    progress: SinkProgress,
-    /// Publishes the pipeline's position; `None` once all sinks have ended.
-    acked: Option<watch::Sender<Option<Checkpoint>>>,
-}
-
-impl ProgressCombiner {
-    fn lock_state(&self) -> MutexGuard<'_, CombinedProgress> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Whether any batch has not yet reached the sinks that the commit policy requires.
-    pub(in crate::supervisor) fn has_pending_batches(&self) -> bool {
-        !self.lock_state().progress.has_no_pending_batches()
-    }
-
-    /// Updates the sinks' progress, and publishes the pipeline's position if it has advanced.
-    pub(in crate::supervisor) fn update_and_publish_progress(&self, change: impl FnOnce(&mut SinkProgress)) {
-        let mut meeting = self.lock_state();
-        change(&mut meeting.progress);
-        if let Some(position) = meeting.progress.advance_position() {
-            self.handles.reporter.report(Fact::Acked(&position));
-            // Publish under the lock, so that positions are published in order.
-            if let Some(acked) = &meeting.acked {
-                acked.send_replace(Some(position));
-            }
-        }
-        if meeting.progress.is_quorum_lost() {
-            self.quorum_lost.cancel();
-        }
-    }
-}
-
-/// Distributes the source's batches to several sinks during one session.
-pub(in crate::supervisor) struct FanOut {
-    pub(in crate::supervisor) combiner: Arc<ProgressCombiner>,
-    senders: Vec<SinkBatchSender>,
-}
-
-/// The sending end of one sink's batch channel.
-struct SinkBatchSender {
-    is_waited_for: bool,
-    sender: mpsc::Sender<LogBatch>,
-    handles: Arc<SinkHandles>,
-}
-
-/// The channels through which one sink's relay receives batches and reports its position.
-pub(in crate::supervisor) struct SinkChannels {
-    pub(in crate::supervisor) batches: mpsc::Receiver<LogBatch>,
-    pub(in crate::supervisor) acked: watch::Sender<Option<Checkpoint>>,
-}
-
-impl FanOut {
-    /// Creates the channels for all sinks. `acked` receives each position that satisfies the commit policy, and is
-    /// closed when all sinks have ended. `quorum_lost` is cancelled when this session can no longer satisfy the policy.
-    /// `position_collector` gets the task that collects the positions of the sinks.
-    pub(in crate::supervisor) fn new(
-        sinks: &[PipelineSink],
-        policy: CommitPolicy,
-        handles: &Arc<PipelineHandles>,
-        acked: watch::Sender<Option<Checkpoint>>,
-        quorum_lost: CancellationToken,
-        position_collector: &mut JoinSet<()>,
-    ) -> (Self, Vec<SinkChannels>) {
-        let required: Vec<bool> = sinks.iter().map(|configured| configured.is_waited_for).collect();
-        let combiner = Arc::new(ProgressCombiner {
-            state: Mutex::new(CombinedProgress {
-                progress: SinkProgress::new(policy, &required),
-                acked: Some(acked),
-            }),
-            handles: Arc::clone(handles),
-            quorum_lost,
+impl<'a, P: PartsFactory> FanOut<'a, P> {
+    /// Relays the batches until the session ends. `required` has the sinks that exist already.
+    pub(in crate::supervisor) async fn run(
+        supervisor: &'a Supervisor<P>,
+        session: SessionRelays<'a>,
+        required: Vec<NewSink<P::Sink>>,
+        carry_over: Vec<SinkCarryOver>,
+    ) -> Result<RelayOutcomes, JoinError> {
+        let SessionRelays {
+            mut batches, standings, ..
+        } = session;
+        let lanes = supervisor.sinks.iter().zip(carry_over).map(|(sink, carry_over)| {
+            let queue = BatchQueue::new(supervisor.pipeline.delivery.max_in_flight_bytes);
+            Lane::new(&sink.handles, supervisor.sink_span(sink), queue, carry_over)
         });
-        let mut following = JoinSet::new();
-        let channel_ends = sinks.iter().enumerate().map(|(sink_index, configured)| {
-            let (sender, batches) = mpsc::channel(if configured.is_waited_for {
-                CHANNEL
-            } else {
-                OPTIONAL_CHANNEL
-            });
-            let (acked, positions) = watch::channel(None);
-            following.spawn(forward_acked_positions(sink_index, positions, Arc::clone(&combiner)));
-            let sink = SinkBatchSender {
-                is_waited_for: configured.is_waited_for,
-                sender,
-                handles: Arc::clone(&configured.handles),
-            };
-            (sink, SinkChannels { batches, acked })
-        });
-        let (senders, sink_channels) = channel_ends.unzip();
-        position_collector.spawn({
-            let combiner = Arc::clone(&combiner);
-            async move {
-                while following.join_next().await.is_some() {}
-                combiner.lock_state().acked = None;
-            }
-        });
-        (Self { combiner, senders }, sink_channels)
+        let head = standings.lock().standing_of(0).map(|start| Arc::clone(&start.base));
+        let mut fan_out = Self {
+            supervisor,
+            signals: session.signals,
+            standings,
+            lanes: lanes.collect(),
+            relays: JoinSet::new(),
+            acked: session.acked,
+            is_shared: session.is_shared,
+            head,
+            is_source_behind: true,
+            has_source_ended: false,
+            must_all_wait: false,
+            ending: Ending::default(),
+            outcomes: RelayOutcomes::default(),
+        };
+        required.into_iter().for_each(|sink| fan_out.start_relay(sink));
+        fan_out.hand_over_batches(&mut batches).await?;
+        Ok(fan_out.finish())
     }
 
-    /// Hands each batch to every sink, until the source or a required sink ends.
-    pub(in crate::supervisor) async fn run(self, mut batches: mpsc::Receiver<LogBatch>, policy: CommitPolicy) {
-        while let Some(batch) = batches.recv().await {
-            if let CommitPolicy::Quorum(size) = policy {
-                self.wait_for_quorum_capacity(size).await;
+    async fn hand_over_batches(&mut self, batches: &mut mpsc::Receiver<LogBatch>) -> Result<(), JoinError> {
+        let (mut looked_at, mut look_at) = (Instant::now(), Instant::now());
+        loop {
+            let now = Instant::now();
+            if now >= look_at {
+                self.look_after_sinks(now - looked_at);
+                (looked_at, look_at) = (now, now + LOOK_INTERVAL);
             }
-            let mut number = 0;
-            let events = batch.events.iter().map(|event| event.position.clone()).collect();
-            self.combiner
-                .update_and_publish_progress(|progress| number = progress.register_batch(batch.end.clone(), events));
-            for (sink_index, sink) in self.senders.iter().enumerate() {
-                let batch = batch.clone();
-                if sink.is_waited_for {
-                    if sink.sender.send(batch).await.is_err() {
-                        return;
-                    }
-                } else {
-                    self.send_batch_or_mark_lost(sink_index, sink, batch, number);
+            self.feed_relays();
+            self.end_lanes_that_are_due();
+            if self.lanes.iter().all(|lane| matches!(lane.state, LaneState::Ended)) {
+                return Ok(());
+            }
+            let wants_batch = self.wants_batch();
+            let is_keeping_waiting = !wants_batch && !batches.is_empty() && self.lanes.iter().any(Lane::is_hungry);
+            tokio::select! {
+                biased; // a relay's end can make room, and room comes before the next batch
+                Some(ended) = self.relays.join_next() => {
+                    let (sink, outcome) = ended?;
+                    self.handle_relay_end(sink, outcome);
                 }
+                () = wait_for_room(&self.lanes) => {}
+                batch = batches.recv(), if wants_batch => match batch {
+                    Some(batch) => self.take_batch(batch),
+                    None => self.has_source_ended = true,
+                },
+                () = self.signals.stop.cancelled(), if !self.ending.has_begun() => {}
+                () = sleep_until(look_at) => {}
+            }
+            for lane in self
+                .lanes
+                .iter_mut()
+                .filter(|lane| is_keeping_waiting && lane.is_full())
+            {
+                lane.kept_waiting.add(now.elapsed());
             }
         }
     }
 
-    /// Offers a batch to a sink that the source does not wait for. If its channel is full or closed, the batch counts
-    /// as lost.
-    fn send_batch_or_mark_lost(&self, sink_index: SinkIndex, sink: &SinkBatchSender, batch: LogBatch, number: u64) {
-        if let Err(TrySendError::Full(batch) | TrySendError::Closed(batch)) = sink.sender.try_send(batch) {
-            let events = batch.events.len() as u64;
-            sink.handles.counts.record_lost_events(events);
-            self.combiner
-                .update_and_publish_progress(|progress| progress.mark_batch_lost(sink_index, number));
+    fn wants_batch(&self) -> bool {
+        let has_room = self.lanes.iter().any(Lane::takes_batches) && !self.lanes.iter().any(Lane::is_full);
+        has_room && !self.has_source_ended && (!self.must_all_wait || self.ending.has_begun())
+    }
+
+    fn feed_relays(&mut self) {
+        for (sink, lane) in self.lanes.iter_mut().enumerate() {
+            let settled = self.standings.lock().standing_of(sink).map(|at| at.base.batches);
+            lane.queue.forget_up_to(settled.unwrap_or(0));
+            lane.feed_relay();
         }
     }
 
-    /// Waits until `size` sinks have room for a batch. Also returns if fewer than `size` sinks remain, which ends the
-    /// session.
-    async fn wait_for_quorum_capacity(&self, size: usize) {
-        type Wait<'a> = Pin<Box<dyn Future<Output = bool> + Send + 'a>>;
-        let mut waits: Vec<Option<Wait<'_>>> = self
-            .senders
-            .iter()
-            .map(|sink| {
-                let wait: Wait<'_> = Box::pin(async { sink.sender.reserve().await.is_ok() });
-                Some(wait)
-            })
-            .collect();
-        let mut ready = 0;
-        let mut gone = 0;
-        poll_fn(|context| {
-            for slot in &mut waits {
-                if let Some(Poll::Ready(has_room)) = slot.as_mut().map(|wait| wait.as_mut().poll(context)) {
-                    *slot = None;
-                    if has_room { ready += 1 } else { gone += 1 }
-                }
-            }
-            let remaining = self.senders.len() - gone;
-            if ready >= size || remaining < size {
-                Poll::Ready(())
-            } else {
-                Poll::Pending
-            }
-        })
-        .await;
+    fn take_batch(&mut self, batch: LogBatch) {
+        self.supervisor.handles.reporter.report(Fact::BatchTaken(&batch.end));
+        self.is_source_behind = batch.more_follows;
+        // A refill must begin at the checkpoint's position, and not where the source has got to.
+        let is_needed_and_behind = |sink: SinkIndex| self.lanes[sink].is_set_aside && !self.is_dispensable(sink);
+        if batch.end.backfill_position().is_some() && (0..self.lanes.len()).any(is_needed_and_behind) {
+            tracing::info!("the refill begins again, at the position of the sink that is behind");
+            self.has_source_ended = true;
+            return self.end_session(0, RelayEnd::ReadAgain);
+        }
+        self.queue_batch(batch);
+    }
+
+    pub(super) fn queue_batch(&mut self, batch: LogBatch) {
+        let end = Place::after_batch(self.head.as_deref(), &batch);
+        if batch.end.backfill_position().is_some() {
+            self.standings.lock().note_backfill_batch(end.batches);
+        }
+        let queued = QueuedBatch::new(batch, &end);
+        for lane in self.lanes.iter_mut().filter(|lane| lane.takes_batches()) {
+            lane.queue.push(queued.clone());
+        }
+        self.head = Some(Arc::new(end));
+    }
+
+    /// The number of events that the source has handed over.
+    pub(super) fn events_read(&self) -> u64 {
+        self.head.as_ref().map_or(0, |head| head.tally.events)
+    }
+
+    /// Whether the leading sink stores the checkpoint in its transactions.
+    pub(super) fn is_transactional(&self) -> bool {
+        self.supervisor.pipeline.sink.is_exactly_once()
+    }
+
+    /// The channel for the checkpoints that follow from this sink's progress. Beside a transactional sink, they go nowhere,
+    /// because only that sink's commit saves one.
+    pub(super) fn checkpoint_channel(&self, sink: SinkIndex) -> watch::Sender<Option<Checkpoint>> {
+        if sink > 0 && self.is_transactional() {
+            watch::Sender::new(None)
+        } else {
+            self.acked.clone()
+        }
+    }
+
+    pub(super) fn start_relay(&mut self, new: NewSink<P::Sink>) {
+        let (sink, acked) = (new.sink_index, self.checkpoint_channel(new.sink_index));
+        let lane = &mut self.lanes[sink];
+        let search_state = lane.carry_over.search_state.clone();
+        let relay = lane
+            .span
+            .in_scope(|| (self.supervisor).build_relay(new, search_state, &self.standings, self.is_shared));
+        let (sender, batches) = mpsc::channel(CHANNEL);
+        let abandon = self.signals.abandon.child_token();
+        let run = relay.run(batches, acked, self.signals.stop.clone(), abandon.clone());
+        self.relays
+            .spawn(async move { (sink, run.await) }.instrument(lane.span.clone()));
+        lane.handles.obstacles.set(Obstacle::SinkDown, None);
+        lane.state = LaneState::Running {
+            batches: Some(sender),
+            abandon,
+        };
     }
 }
 
-/// Forwards one sink's acknowledged positions to the junction, until the sink ends.
-async fn forward_acked_positions(
-    sink_index: SinkIndex,
-    mut positions: watch::Receiver<Option<Checkpoint>>,
-    combiner: Arc<ProgressCombiner>,
-) {
-    while positions.changed().await.is_ok() {
-        let position = positions.borrow_and_update().clone();
-        if let Some(position) = position {
-            combiner.update_and_publish_progress(|progress| progress.mark_acked_up_to(sink_index, &position));
+/// Waits until a relay can take a batch that waits for it. Cancel safe.
+fn wait_for_room(lanes: &[Lane]) -> impl Future<Output = ()> + Send + use<> {
+    let blocked = Vec::from_iter(lanes.iter().filter_map(Lane::blocked_channel).cloned());
+    async move {
+        if blocked.is_empty() {
+            return pending().await;
         }
-    }
-    let last = positions.borrow().clone();
-    if let Some(last) = last {
-        combiner.update_and_publish_progress(|progress| progress.mark_ended_at(sink_index, &last));
+        let _ = select_all(blocked.iter().map(|sender| Box::pin(sender.reserve()))).await;
     }
 }

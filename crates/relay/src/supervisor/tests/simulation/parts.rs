@@ -19,8 +19,8 @@ use tokio::time::{Instant, sleep};
 use super::log::Cursor;
 use super::scenario::Mode;
 use super::world::{Millis, ProcessId, Shared, World};
+use crate::supervisor::SinkIndex;
 use crate::supervisor::parts::PartsFactory;
-use crate::supervisor::several_sinks::sink_progress::SinkIndex;
 
 /// How long records may wait for a commit.
 const COMMITS_WITHIN: Duration = Duration::from_secs(30);

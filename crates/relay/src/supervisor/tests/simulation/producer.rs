@@ -326,7 +326,7 @@ impl World {
                 seq.0
             ));
         }
-        if last.is_some_and(|last| last >= done) && position.history.frontier.is_none() {
+        if last.is_some_and(|last| last >= done) && position.history.frontiers.is_none() {
             self.violate(format!(
                 "change {last:?} is committed with {done} changes as the position"
             ));

@@ -274,7 +274,7 @@ impl World {
             self.violate(format!("the checkpoint goes back from {before} changes to {done}"));
         }
         self.check_settled(done, "saved");
-        if let Some(frontier) = &position.history.frontier {
+        for frontier in (position.history.frontiers.iter()).flat_map(|frontiers| frontiers.sinks.values()) {
             self.check_frontier(done, frontier);
         }
         self.saved.position = Some(position.clone());
