@@ -109,7 +109,7 @@ test-nats: ## run the tests with NATS on a current server; builds it with Go
 
 test-all: test docs rustdoc test-chart test-librdkafka test-nats ## run test, then the corner cases, the other databases, and the long tests
 	tools/compose-test.sh large "$(TARGET_FOLDER)/debug/tailpost"
-	TAILPOST_SIM_SEEDS=2000 $(TEST) --lib -- simulation::seeds
+	TAILPOST_SIM_SEEDS=2000 $(TEST) --lib -- simulation::seeds simulation::several_sinks
 	tools/servers.sh bin pubsub || without=pubsub_emulator::; \
 	tools/servers.sh with pg mysql mariadb mongodb kafka registry -- \
 	  $(TIMED) --test-threads 6 --run-ignored only --profile all -- $${without:+--skip $$without} && \
@@ -121,7 +121,7 @@ FROM ?= 0
 simulate: ## simulate a pipeline with every kind of fault: SEEDS runs, starting at seed FROM
 	@tools/setup.sh rust build
 	TAILPOST_SIM_SEEDS=$(SEEDS) TAILPOST_SIM_FROM=$(FROM) TAILPOST_SIM_THREADS=$$(nproc) \
-	  cargo test --package tailpost-relay $(LOCKED) --profile simulate --lib -- simulation::seeds --nocapture
+	  cargo test --package tailpost-relay $(LOCKED) --profile simulate --lib -- simulation::seeds simulation::several_sinks --nocapture
 
 VERSIONS ?= pg15 pg16 pg17 pg18 mysql mysql80 mariadb106 mariadb mariadb114 mariadb11 mongodb7 mongodb
 

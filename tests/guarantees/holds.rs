@@ -102,6 +102,7 @@ fn a_large_event_holds_only_its_key_through_a_deploy_until_the_topic_takes_it(db
     assert!(relay.wait_alert("held").contains("max.message.bytes"));
     assert_eq!(arrived(&bed, 2), ["a1", "b1"]);
     relay.stop();
+    relay.checked(0, &["2 events are held for sink", "because event `a2`"]);
 
     emit(&bed, &[event("a", "a4"), event("b", "b2")]);
     let mut relay = container(&bed, ANY_OUTBOX);

@@ -1,14 +1,14 @@
-//! Several sinks in one pipeline: what each gets, which ones the checkpoint waits for, and what the other sinks can
-//! lose.
+//! Several sinks in one pipeline: a sick sink holds only itself, and catches up from the database's log.
 
 use std::collections::BTreeSet;
 use std::ffi::OsString;
 use std::fs;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU16, Ordering};
+use std::sync::{Arc, Mutex};
 
 use serde_json::Value;
 
+use crate::support::beds::{kept_rows, marked_rows};
 use crate::support::cli::tailpost;
 use crate::support::kafka::acl;
 use crate::support::relay::Relay;
@@ -43,7 +43,7 @@ fn relay_of(pipeline: &str, bed: &Bed, target: &Target, keys: [&str; 3]) -> Rela
         .edit("<target>", keys[1])
         .edit("<topic-sink>", keys[2]);
     bed.kafka.create_topic(&bed.events(), 1, &[]);
-    let mut relay = bed.relay(&pipeline);
+    let mut relay = bed.relay(&pipeline).with_holds();
     relay.start();
     relay.wait_ready();
     relay
@@ -128,14 +128,15 @@ fn the_checkpoint_waits_for_the_slowest_sink_and_each_gets_all_events_in_order(d
     relay.wait_not_ready("sink `target`: ");
     assert_eq!(of_sink(&relay, "sink_up", "target"), 0);
     assert_eq!(of_sink(&relay, "events_published_total", "target"), 0);
-    // All events are repeated, because no position was saved beyond what the HTTP target has.
+    eventually(DEADLINE, "the other sinks' frontiers", || {
+        saved(&relay).is_some_and(|saved| saved.matches("has 20 of the next 20").count() == 2)
+    });
     relay.sigkill();
     relay.start();
-    wait_published(&relay, "topic", 20);
+    relay.wait_not_ready("sink `target`: ");
     assert!(!bed.is_done(&relay, &after_first_event));
     open.store(true, Ordering::Release);
     wait_published(&relay, "target", 20);
-    wait_published(&relay, "lines", 20);
     relay.wait_ready();
     eventually(DEADLINE, "the position saved", || {
         bed.is_done(&relay, &after_first_event)
@@ -147,85 +148,201 @@ fn the_checkpoint_waits_for_the_slowest_sink_and_each_gets_all_events_in_order(d
     let mut answered = bodies(&target);
     answered.dedup();
     assert_eq!(answered, texts(1..=20), "in order, whatever was tried again");
-    assert_eq!(lines(&relay), [texts(1..=20), texts(1..=20)].concat());
+    assert_eq!(lines(&relay), texts(1..=20));
     let mut reader = bed.kafka.reader(&[bed.events()]);
     let records: Vec<_> = reader.all().iter().filter_map(|record| record.value_text()).collect();
-    assert_eq!(records, [texts(1..=20), texts(1..=20)].concat());
+    assert_eq!(records, texts(1..=20));
 }
 
-over_each!(an_optional_sink_delays_nothing_and_counts_its_lost_events: postgres, #[ignore] mysql);
-fn an_optional_sink_delays_nothing_and_counts_its_lost_events(db: Db) {
-    let bed = Bed::new(db);
-    let (target, open) = gated();
-    let delivery = "  delivery: {max_in_flight_events: 100}\n";
-    let mut relay = relay(
-        &bed,
-        &target,
-        ["", ", required: false, batch: {max_events: 1000}", ""],
-        delivery,
-    );
-    let count = 50_000;
-    let before = saved(&relay);
-    let thousand: Vec<Event> = (0..1000).map(|number| Event::of(number.to_string()).key("k")).collect();
-    for _ in 0..count / 1000 {
-        bed.app().emit_all(&thousand).expect("commit");
+/// Little room, so that a sink is soon set aside.
+const SMALL_WINDOW: &str = "  delivery: {max_in_flight_events: 100, max_in_flight_bytes: 64KiB}\n";
+
+/// Commits events whose payloads count up, with ten keys.
+fn emit_many(bed: &Bed, numbers: std::ops::RangeInclusive<u32>) {
+    let events = Vec::from_iter(numbers.map(|n| Event::of(n.to_string()).key(format!("k{}", n % 10))));
+    for part in events.chunks(100) {
+        bed.app().emit_all(part).expect("commit");
     }
-    wait_published(&relay, "topic", count);
-    wait_published(&relay, "lines", count);
+}
+
+/// A target that answers with `status` while that is not 0, and the payloads that it has accepted.
+fn target_with_outage(status: u16) -> (Target, Arc<AtomicU16>, Arc<Mutex<Vec<u32>>>) {
+    let (status, accepted) = (Arc::new(AtomicU16::new(status)), Arc::<Mutex<Vec<u32>>>::default());
+    let target = Target::new({
+        let (status, accepted) = (Arc::clone(&status), Arc::clone(&accepted));
+        move |request, _| match status.load(Ordering::Acquire) {
+            0 => {
+                let number = request.text().trim_matches('"').parse().unwrap();
+                accepted.lock().unwrap().push(number);
+                Answer::Status(200)
+            }
+            status => Answer::Status(status),
+        }
+    });
+    (target, status, accepted)
+}
+
+fn wait_for_all_in_order(accepted: &Mutex<Vec<u32>>, count: u32) {
+    reaches(count.into(), "accepted by the webhook", || {
+        BTreeSet::from_iter(accepted.lock().unwrap().iter()).len() as u64
+    });
+    let mut seen = BTreeSet::new();
+    for number in accepted.lock().unwrap().iter() {
+        assert!(*number <= 10 || seen.contains(&(number - 10)), "{number} has overtaken");
+        seen.insert(*number);
+    }
+}
+
+fn assert_topic_has_each_once(bed: &Bed, count: u32) {
+    let mut reader = bed.kafka.committed_reader(&[bed.events()]);
+    let records = reader.exactly(count as usize).iter();
+    assert!(records.filter_map(|record| record.value_text()).eq(texts(1..=count)));
+}
+
+const WEBHOOK_BESIDE_KAFKA: &str = "
+apiVersion: tailpost/v1
+kind: Pipeline
+metadata: {name: <name>}
+spec:
+  source: {type: <type>, config: {<source>, outbox: {<outbox>}}}
+  processors: [{type: outbox, topic: '<topic>', raw_payload: true}]
+  sinks:
+    - {type: kafka, config: {id: topic, brokers: '<brokers>'<topic-sink>}}
+    - {type: http, config: {id: target, url: '<url>/in', retry: {base_delay: 10ms, max_delay: 50ms}<target>}}
+";
+
+/// The webhook is down during two deploys without a volume.
+fn assert_outage_holds_only_the_webhook(db: Db, status: u16, [of_topic, of_target]: [&str; 2]) {
+    let bed = Bed::new(db);
+    bed.kafka.create_topic(&bed.events(), 1, &[]);
+    let (target, answer, accepted) = target_with_outage(0);
+    let pipeline = format!("{WEBHOOK_BESIDE_KAFKA}{SMALL_WINDOW}").edit("<url>", &target.url());
+    let pipeline = bed.fill(&pipeline.edit("<topic-sink>", of_topic).edit("<target>", of_target));
+    let deploy = || {
+        let mut relay = Relay::new(&bed.name, &pipeline);
+        relay.expect_error("the sink has failed");
+        relay.start();
+        relay
+    };
+    let mut relay = deploy();
     relay.wait_ready();
-    eventually(DEADLINE, "the position saved", || saved(&relay) != before);
-    let status = relay.status();
-    let sink = status["pipelines"][0]["sinks"].as_array().expect("sinks");
-    let sink = sink.iter().find(|sink| sink["id"] == "target").expect("the target");
-    assert_eq!(sink["required"], false);
-    assert!(
-        sink["trouble"].as_str().is_some_and(|trouble| trouble.contains("503")),
-        "{sink}"
-    );
-    let lost = sink["lost"].as_u64().expect("a count");
-    assert!(lost > 0 && lost < count, "{sink}");
-    open.store(true, Ordering::Release);
-    // The sink gets the events that it had room for.
-    wait_published(&relay, "target", count - lost);
-    assert_eq!(of_sink(&relay, "events_lost_total", "target"), lost);
-    let text = tailpost(["status", "--http", &relay.http()]).stdout;
-    assert!(
-        text.contains(&format!(
-            "target: published {}, not waited for, lost {lost}",
-            count - lost
-        )),
-        "{text}"
-    );
+    emit_many(&bed, 1..=10);
+    wait_published(&relay, "target", 10);
+    answer.store(status, Ordering::Release);
+    for last in [1000, 2000] {
+        emit_many(&bed, if last == 1000 { 11 } else { 1001 }..=last);
+        assert_topic_has_each_once(&bed, last);
+        eventually(DEADLINE, "the webhook's backlog in the status", || {
+            let text = tailpost(["status", "--http", &relay.http()]).stdout;
+            text.contains(&format!("{} events behind", last - 10))
+        });
+        relay.stop();
+        relay = deploy();
+    }
+    let mut last = 2000;
+    eventually(DEADLINE, "the webhook is set aside", || {
+        emit_many(&bed, last + 1..=last + 100);
+        last += 100;
+        assert_topic_has_each_once(&bed, last);
+        relay.count_log("the sink is behind") > 0
+    });
+    answer.store(0, Ordering::Release);
+    wait_for_all_in_order(&accepted, last);
+    relay.wait_ready();
+    assert_eq!(of_sink(&relay, "events_lost_total", "target"), 0);
+    relay.stop();
+    assert_topic_has_each_once(&bed, last);
+    assert_eq!(relay.position_in_any_store().unwrap().history.frontiers, None);
+}
+
+over_each!(a_webhook_that_is_down_neither_stops_kafka_nor_gives_it_duplicates: postgres, #[ignore] mysql, #[ignore] mariadb);
+fn a_webhook_that_is_down_neither_stops_kafka_nor_gives_it_duplicates(db: Db) {
+    assert_outage_holds_only_the_webhook(db, 503, ["", ""]);
+}
+
+over_each!(an_optional_webhook_beside_exactly_once_loses_nothing_in_a_deploy: #[ignore] postgres, mysql);
+fn an_optional_webhook_beside_exactly_once_loses_nothing_in_a_deploy(db: Db) {
+    assert_outage_holds_only_the_webhook(db, 404, [", exactly_once: true", ", required: false"]);
 }
 
 #[test]
-fn delivery_continues_with_a_quorum_of_sinks_and_waits_without_one() {
-    let bed = Bed::new(Db::Postgres);
-    let (target, open) = gated();
-    let quorum = "  commit_policy: {mode: quorum, quorum: 2}\n  delivery: {max_in_flight_events: 100}\n";
-    let mut relay = relay(&bed, &target, ["", "", ""], quorum);
-    let start = saved(&relay);
-    emit(&bed, 1..=3);
-    wait_published(&relay, "lines", 3);
-    eventually(DEADLINE, "the position saved", || saved(&relay) != start);
-    relay.sigterm();
-    assert_eq!(relay.wait_exit(DEADLINE), 0);
+#[ignore = "the simulation has a sink that fails again and again"]
+fn a_webhook_that_denies_access_after_a_deploy_stops_only_itself() {
+    assert_outage_holds_only_the_webhook(Db::Postgres, 401, ["", ""]);
+}
 
-    // Now all three sinks are required. The HTTP target lacks the new events, so no position after them is saved.
-    let text = fs::read_to_string(relay.pipeline_file()).expect("the pipeline");
-    relay.rewrite(&text.edit("quorum: 2", "quorum: 3"));
-    relay.start();
+#[test]
+fn a_member_of_a_quorum_catches_up_and_the_others_get_no_duplicates() {
+    let bed = Bed::new(Db::Postgres);
+    let (target, answer, accepted) = target_with_outage(503);
+    let quorum = format!("  commit_policy: {{mode: quorum, quorum: 2}}\n{SMALL_WINDOW}");
+    let mut relay = relay(&bed, &target, ["", "", ""], &quorum);
+    emit_many(&bed, 1..=1000);
+    wait_published(&relay, "lines", 1000);
+    wait_published(&relay, "topic", 1000);
     relay.wait_ready();
-    emit(&bed, 4..=6);
+    relay.stop();
+    answer.store(0, Ordering::Release);
+    relay.run_once();
+    wait_for_all_in_order(&accepted, 1000);
+    assert_eq!(lines(&relay), texts(1..=1000));
+    assert_topic_has_each_once(&bed, 1000);
+}
+
+#[test]
+fn an_event_that_one_sink_refuses_holds_its_key_only_there() {
+    let bed = Bed::new(Db::Postgres);
+    let target = Target::new(|request, _| Answer::Status(if request.text() == "2" { 422 } else { 200 }));
+    let mut relay = relay(&bed, &target, ["", "", ""], "");
+    relay.expect_error("holds its key");
+    emit(&bed, 1..=3);
     wait_published(&relay, "topic", 3);
-    wait_published(&relay, "lines", 3);
-    relay.sigkill();
-    open.store(true, Ordering::Release);
-    relay.start();
-    wait_published(&relay, "target", 3);
-    wait_published(&relay, "lines", 3);
-    assert_eq!(bodies(&target)[target.requests().len() - 3..], texts(4..=6));
-    assert_eq!(lines(&relay), [texts(1..=6), texts(4..=6)].concat());
+    let alert = relay.wait_alert("held");
+    let command = alert
+        .split('`')
+        .find(|part| part.starts_with("tailpost give-up"))
+        .unwrap();
+    assert!(command.ends_with(" --sink target --yes"), "{alert}");
+    let (words, http) = (
+        command.split(' ').skip(1).map(|word| word.trim_matches('\'')),
+        relay.http(),
+    );
+    assert_eq!(tailpost(words.chain(["--http", &http])).code, 0);
+    wait_published(&relay, "target", 2);
+    relay.stop();
+    assert_eq!(bodies(&target).last().unwrap(), "3");
+    assert_eq!(letters(&relay, &[]).len(), 1);
+    assert_eq!(lines(&relay), texts(1..=3));
+    assert_topic_has_each_once(&bed, 3);
+}
+
+over_each!(a_row_is_marked_once_the_last_sink_has_it_unless_an_earlier_one_refused_it: postgres, #[ignore] mysql);
+fn a_row_is_marked_once_the_last_sink_has_it_unless_an_earlier_one_refused_it(db: Db) {
+    let bed = marked_rows::bed(db);
+    let (down, answer, accepted) = target_with_outage(503);
+    let picky = Target::new(|request, _| Answer::Status(if request.text().contains('2') { 422 } else { 200 }));
+    let sinks = [("down", &down), ("picky", &picky)].map(|(id, target)| {
+        let url = target.url();
+        format!("{{type: http, config: {{id: {id}, url: '{url}', retry: {{base_delay: 10ms, max_delay: 50ms}}}}}}, ")
+    });
+    let more = format!("{}\n  errors: {{rejected: skip}}", marked_rows::MARKS);
+    let pipeline = kept_rows::pipeline(&bed, "", &more).edit("sinks: [", &format!("sinks: [{}", sinks.concat()));
+    let mut relay = bed.relay(&pipeline);
+    relay.start_ready();
+    (bed.app())
+        .run("INSERT INTO events (id, aggregate_id, payload) VALUES ('a', 'a', '1'), ('b', 'b', '2'), ('c', 'c', '3')");
+    wait_published(&relay, "picky", 2);
+    relay.stop();
+    assert_eq!(marked_rows::count_with(&bed, "NEW"), 3);
+    answer.store(0, Ordering::Release);
+    relay.run_once();
+    wait_for_all_in_order(&accepted, 3);
+    assert_eq!(picky.requests().len(), 3);
+    assert_eq!(marked_rows::count_with(&bed, "SENT"), 2);
+    assert_eq!(
+        kept_rows::count(&mut bed.app(), "events WHERE id = 'b' AND status = 'NEW'"),
+        1
+    );
 }
 
 #[test]
@@ -243,12 +360,10 @@ fn a_failed_required_sink_halts_the_pipeline_and_a_restart_loses_nothing() {
     relay.start();
     emit(&bed, 7..=7);
     wait_published(&relay, "target", 2);
-    wait_published(&relay, "lines", 2);
+    wait_published(&relay, "lines", 1);
     let answered: Vec<String> = bodies(&target);
     assert_eq!(answered, ["1", "2", "3", "4", "5", "6", "6", "7"]);
-    let mut written = lines(&relay);
-    written.dedup();
-    assert_eq!(written, texts(1..=7));
+    assert_eq!(lines(&relay), texts(1..=7));
 }
 
 #[test]
@@ -316,8 +431,6 @@ fn records_that_one_sink_refuses_mid_batch_are_dead_lettered_and_reach_the_other
         });
     };
     wait_for_distinct(999);
-    // The first refused record is sent again with the second, because the other sinks hold the position back before
-    // both.
     eventually(DEADLINE, "two letters", || letters(&relay, &[]).len() == 2);
     wait_published(&relay, "target", 1001);
     let before = saved(&relay);
@@ -326,10 +439,7 @@ fn records_that_one_sink_refuses_mid_batch_are_dead_lettered_and_reach_the_other
     eventually(DEADLINE, "the position saved", || saved(&relay) != before);
     relay.sigterm();
     assert_eq!(relay.wait_exit(DEADLINE), 0);
-    let mut written = lines(&relay);
-    written.sort_unstable();
-    written.dedup();
-    assert_eq!(written.len(), 1002);
+    assert_eq!(lines(&relay).len(), 1002, "only the refusing sink has restarted");
 }
 
 #[test]

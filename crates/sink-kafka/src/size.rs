@@ -98,7 +98,7 @@ impl RecordSizeChecker {
                 "a record of {size} for topic `{name}` is over its {setting} of {}",
                 topic.limit
             )
-            .with_remedy(format!("{remedy}, or make the payload smaller"))
+            .with_remedy(remedy)
         } else if let Some(limit) = topic.request_limit.filter(|_| largest > topic.request_room) {
             diagnosis!("a record of {size} for topic `{name}` is over the brokers' request limit of {limit} bytes")
                 .with_remedy(provider.request_size_limit_remedy())

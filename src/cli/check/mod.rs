@@ -7,6 +7,7 @@ mod row_dry_run;
 mod schemas;
 mod shared_ids;
 mod together;
+mod waiting_events;
 
 use std::path::Path;
 use std::process::ExitCode;
@@ -331,6 +332,7 @@ async fn check_whole_pipeline(
     findings.extend(Box::pin(schemas::check_registries_and_subjects(pipeline)).await);
     findings.extend(checkpoints::check_checkpoint_store(pipeline, state_dir));
     findings.extend(of_checkpoint);
+    findings.extend(saved.into_iter().flat_map(waiting_events::describe_holds));
     findings.extend(sequences::check_sequence_store(pipeline, state_dir));
     findings.extend(dead_letters::check_dead_letter_store(pipeline, state_dir));
     findings.extend(shared::check_shared_stores(pipeline).await);

@@ -73,11 +73,7 @@ fn a_record_over_the_request_size_limit_is_dead_lettered_or_halts_as_configured(
     relay.rewrite(&bed.fill(ANY_OUTBOX));
     relay.start_ready();
     bed.app().emit(&Event::of("7".repeat(60_000)));
-    relay.wait_halted(&[
-        "remedy=make the payload smaller, or raise socket.request.max.bytes",
-        cause,
-        "errors.rejected: halt",
-    ]);
+    relay.wait_halted(&["remedy=raise socket.request.max.bytes", cause, "errors.rejected: halt"]);
 }
 
 /// A record whose size is underestimated would never be settled.

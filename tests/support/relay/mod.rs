@@ -94,22 +94,21 @@ impl Relay {
         }
     }
 
-    /// Like `new`, for the tests that read the checkpoint file or stage a halt at a gap. Unless the text decides, it gets
-    /// `checkpoint: {type: file}` and `refill: false`. `guarantees/no_disk` tests the defaults of these two.
+    /// Like `new`, for the tests that read the checkpoint file or stage a halt. Unless the text decides, it gets
+    /// `checkpoint: {type: file}`, `refill: false` and the error policy `halt`. `guarantees/no_disk` and `guarantees/holds` test the
+    /// defaults of these.
     pub fn with_file_and_halts(pipeline: &str, text: &str) -> Self {
         let mut relay = Self::new(pipeline, text);
-        relay.states_defaults = true;
+        (relay.states_defaults, relay.halts_at_bad_events) = (true, true);
         relay.rewrite(text);
         relay
     }
 
-    /// Makes a bad event halt the pipeline, unless the pipeline file has policies or dead letters. By default it is held.
-    #[allow(dead_code)]
-    pub fn with_halts(mut self) -> Self {
-        self.halts_at_bad_events = true;
-        if let Ok(text) = fs::read_to_string(self.pipeline_file()) {
-            self.rewrite(&text);
-        }
+    /// Leaves a bad event to the default policy, which holds its key.
+    pub fn with_holds(mut self) -> Self {
+        self.halts_at_bad_events = false;
+        let text = fs::read_to_string(self.pipeline_file()).expect("the pipeline file");
+        self.rewrite(&text);
         self
     }
 
@@ -120,17 +119,16 @@ impl Relay {
             .edit_if_present(ADDED_HALT, "")
             .edit_if_present(ADDED_POLICIES, "");
         let has = |key: &str| regex::Regex::new(&format!("(?m)^[^#]*{key}")).unwrap().is_match(&text);
-        let lacks_policies = self.halts_at_bad_events && !has("errors:") && !has("dead_letter:");
         if self.states_defaults && text.contains("\nspec:\n  ") {
             let has_file = has("type: kafka") && !has("checkpoint:") && !has("exactly_once: true");
             let halts = has("tailpost/v1") && !has("refill:");
+            let lacks_policies =
+                self.halts_at_bad_events && has("tailpost/v1") && !has("errors:") && !has("dead_letter:");
             text.truncate(text.trim_end().len());
+            text += if lacks_policies { ADDED_POLICIES } else { "" };
             text += if has_file { ADDED_FILE } else { "" };
             text += if halts { ADDED_HALT } else { "" };
             text += "\n";
-        }
-        if lacks_policies {
-            text = format!("{}{ADDED_POLICIES}\n", text.trim_end());
         }
         text
     }
@@ -691,7 +689,10 @@ impl Relay {
                 .unexpected_errors()
                 .iter()
                 .any(|line| line.contains("holds its key"));
-            assert!(!is_holding, "an event is held; `with_halts` makes it halt the pipeline");
+            assert!(
+                !is_holding,
+                "an event is held, and only the policy `halt` would end the process"
+            );
             !relay.runs()
         });
         let (mut child, reader) = self.child.take().expect("it was started");

@@ -121,12 +121,13 @@ impl KafkaProvider {
 
     pub fn request_size_limit_remedy(self) -> &'static str {
         match self {
-            Self::SelfManaged => "make the payload smaller, or raise socket.request.max.bytes of the brokers",
-            Self::Msk => "make the payload smaller, or raise socket.request.max.bytes in the MSK configuration",
-            Self::ConfluentCloud => "make the payload smaller, since Confluent Cloud has no setting for this limit",
+            Self::SelfManaged => "raise socket.request.max.bytes of the brokers",
+            Self::Msk => "raise socket.request.max.bytes in the MSK configuration",
+            Self::ConfluentCloud => {
+                "give the event up and write a smaller one, since Confluent Cloud has no setting for this limit"
+            }
             Self::EventHubs => {
-                "make the payload smaller; if your Event Hubs tier accepts larger events, set message.max.bytes in \
-                 client_conf to the tier's limit"
+                "if your Event Hubs tier accepts larger events, set message.max.bytes in client_conf to the tier's limit"
             }
         }
     }

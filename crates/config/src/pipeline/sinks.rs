@@ -39,7 +39,7 @@ keys! {
 
 keys! {
     struct CommitPolicyKeys {
-        /// The checkpoint waits for every sink, for those without `required: false`, or for any `quorum` of them.
+        /// Every sink, those without `required: false`, or any `quorum` of them.
         mode: CommitPolicyMode = keyword_enum([("all", CommitPolicyMode::All), ("required", CommitPolicyMode::Required), ("quorum", CommitPolicyMode::Quorum(0))]).required(),
         /// The number of sinks, for `mode: quorum`.
         quorum: Option<usize> = integer(1..=MAX_SINKS.into()).optional(),

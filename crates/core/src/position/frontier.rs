@@ -5,6 +5,7 @@
 //! places. So a session trusts the frontier only if it reads events with the same digest.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -12,6 +13,9 @@ use serde::{Deserialize, Serialize};
 
 use super::EventPosition;
 use crate::event::ChangeEvent;
+
+/// The longest hold. A user without alerts must notice it while the database still has its log.
+pub const MAX_HOLD_AGE: Duration = Duration::from_secs(12 * 3600);
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Frontiers {
@@ -26,6 +30,9 @@ pub struct Frontier {
     /// The events between the position and the frontier.
     pub tally: Tally,
     pub held: HeldEvents,
+    /// Names the first held event and its fault, for `tailpost check`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cause: Option<String>,
     /// The first and the last index of each run of events that the sink may have settled without an acknowledgement. Only a
     /// pipeline that marks or deletes rows lists them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]

@@ -33,10 +33,10 @@ pub enum EventProblem {
     #[error("its library has scheduled the message for later, and tailpost sends every event at once")]
     #[remedy("keep it as a dead letter, and run `tailpost dlq replay` when it is due")]
     Scheduled,
-    #[error("its `{field}` lies ahead, and tailpost sends every event at once")]
+    #[error("its `{field}` lies ahead, and tailpost is no scheduler")]
     #[remedy(
-        "write such events when they are due, as docs/operate/scheduled-events.md shows, or send this one then, with a \
-         restart or `tailpost dlq replay`. If that is a local time, set `time_zone`. If that time does not delay the event, set `columns.due_at: null`"
+        "write such events when they are due, as docs/operate/scheduled-events.md shows, and send this one then if it is not \
+         held, with a restart or `tailpost dlq replay`. If that is a local time, set `time_zone`. If that time does not delay the event, set `columns.due_at: null`"
     )]
     DueLater { field: String },
     #[error("{}", fault.cause())]

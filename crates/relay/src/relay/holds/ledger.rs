@@ -297,7 +297,7 @@ impl FrontierLedger {
         Frontier {
             tally,
             held: HeldEvents(met.chain(to_come).collect()),
-            unacknowledged: Vec::new(),
+            ..Frontier::default()
         }
     }
 }

@@ -1,13 +1,11 @@
 //! The limits beyond which a pipeline holds no events. Those of the log also bound how far a sink may fall behind.
 
-use std::time::Duration;
+pub(crate) use tailpost_core::position::MAX_HOLD_AGE as MAX_AGE;
 
 pub(super) const MAX_EVENTS: usize = 1000;
 /// Only the first event of each key is in memory.
 pub(super) const MAX_KEPT_BYTES: usize = 64 << 20;
 pub(crate) const MAX_LOG_BYTES: u64 = 1 << 30;
-/// A user without alerts must notice a hold while the database still has its log.
-pub(crate) const MAX_AGE: Duration = Duration::from_secs(12 * 3600);
 
 /// Why an event is not held, or no longer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]

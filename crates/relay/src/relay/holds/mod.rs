@@ -128,7 +128,14 @@ impl Holds {
     /// has no position yet.
     pub(super) fn checkpoint_at(&mut self, position: Checkpoint, intake: IntakeCount) -> Option<Checkpoint> {
         let before = self.ledger.event_count();
-        let standing = self.ledger.standing_at(position, intake);
+        let mut standing = self.ledger.standing_at(position, intake);
+        let first = self
+            .keys
+            .blockers
+            .values()
+            .next()
+            .filter(|_| !standing.frontier.held.0.is_empty());
+        standing.frontier.cause = first.map(|first| first.shown.describe().cause().to_owned());
         if self.ledger.event_count() < before {
             self.look_at = Instant::now();
         }

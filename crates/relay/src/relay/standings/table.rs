@@ -219,6 +219,7 @@ impl StandingTable {
         Some(Frontier {
             tally: standing.reached().since(position.tally),
             held: HeldEvents(held.collect()),
+            cause: standing.frontier.cause.clone(),
             unacknowledged: Vec::from_iter(
                 runs.map(|(from, to)| (from.saturating_sub(first), to.saturating_sub(first))),
             ),

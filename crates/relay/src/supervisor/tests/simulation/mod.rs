@@ -20,6 +20,7 @@ mod rng;
 mod rules;
 mod scenario;
 mod server;
+mod several_sinks;
 mod world;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
