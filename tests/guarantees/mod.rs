@@ -13,6 +13,7 @@ mod failpoints;
 pub(crate) mod group;
 mod group_files;
 mod holds;
+mod holds_and_changes;
 mod locks;
 mod lost_answer;
 mod memory;

@@ -243,8 +243,8 @@ pub enum PostgresError {
     #[remedy("{}", self.remedies())]
     OlderTimeline { found: u32, timeline: u32, saved: Lsn },
     #[error(
-        "events up to {relayed} on timeline {timeline} were published, but the server was promoted to timeline \
-         {found} at {switch_point}, before it had received them all: some published events are not in its database"
+        "events up to {relayed} on timeline {timeline} were read, but the server was promoted to timeline \
+         {found} at {switch_point}, before it had received them all: its database lacks some events that are published or held"
     )]
     #[remedy("{}", self.remedies())]
     PastSwitchPoint {

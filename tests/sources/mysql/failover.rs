@@ -15,18 +15,18 @@ use crate::support::server::OwnServer;
 use crate::support::{ANY_OUTBOX, DEADLINE, Db, EditText, Event, eventually, over_each};
 
 /// A primary and its replica.
-struct Pair {
+pub(crate) struct Pair {
     db: Db,
     /// On the primary.
-    bed: MysqlBed,
+    pub(crate) bed: MysqlBed,
     /// The replica's URLs, with the bed's database.
     replica: Mysql,
     replica_server: OwnServer,
-    primary_server: OwnServer,
+    pub(crate) primary_server: OwnServer,
 }
 
 impl Pair {
-    fn new(db: Db) -> Self {
+    pub(crate) fn new(db: Db) -> Self {
         let flavor = db.flavor().expect("a binlog");
         let log_replicated = match flavor {
             Flavor::Mysql => "",
@@ -60,7 +60,7 @@ impl Pair {
     }
 
     /// Waits until the replica has caught up with the primary.
-    fn wait_replicated(&self) {
+    pub(crate) fn wait_replicated(&self) {
         let end = self.bed.gtids();
         let mut admin = self.replica_admin();
         eventually(DEADLINE, &format!("replicated up to {end}"), || {
@@ -69,7 +69,7 @@ impl Pair {
     }
 
     /// Stops replication, so the replica lacks the primary's later writes.
-    fn part(&self) {
+    pub(crate) fn part(&self) {
         let statement = match self.bed.flavor() {
             Flavor::Mysql => "STOP REPLICA",
             Flavor::Mariadb => "STOP SLAVE",
@@ -78,7 +78,7 @@ impl Pair {
     }
 
     /// Promotes the replica after the primary has died.
-    fn promote(&self) {
+    pub(crate) fn promote(&self) {
         let statements = match self.bed.flavor() {
             Flavor::Mysql => "STOP REPLICA; RESET REPLICA ALL; SET GLOBAL read_only = OFF",
             Flavor::Mariadb => "STOP SLAVE; RESET SLAVE ALL; SET GLOBAL read_only = OFF",
@@ -87,7 +87,7 @@ impl Pair {
     }
 
     /// A connection of the application to the replica.
-    fn app_of_replica(&self) -> App {
+    pub(crate) fn app_of_replica(&self) -> App {
         self.replica_door().open().expect("the replica lets the application in")
     }
 
@@ -96,7 +96,7 @@ impl Pair {
     }
 
     /// A relay that knows both servers.
-    fn relay(&self) -> Relay {
+    pub(crate) fn relay(&self) -> Relay {
         self.relay_by(&format!("127.0.0.1:{}", self.primary_port()))
     }
 

@@ -7,7 +7,7 @@ mod clusters;
 mod compressed;
 mod connection;
 mod encrypted;
-mod failover;
+pub(crate) mod failover;
 mod gaps;
 mod lock;
 mod many_rows;

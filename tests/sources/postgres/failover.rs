@@ -18,15 +18,15 @@ use crate::support::{DEADLINE, EditText, Emit, OUTBOX, TestBed, eventually, foun
 const STANDBY: &str = "-c hot_standby_feedback=on -c sync_replication_slots=on";
 
 /// A primary with a standby, and a pipeline that knows both.
-struct Pair {
+pub(crate) struct Pair {
     primary: OwnServer,
     standby: OwnServer,
-    bed: TestBed,
+    pub(crate) bed: TestBed,
 }
 
 impl Pair {
     /// Servers that can synchronise slots. The host's own version may be too old for that.
-    fn in_step() -> Self {
+    pub(crate) fn in_step() -> Self {
         let kind = std::env::var("TAILPOST_TEST_PG_FAILOVER_KIND").unwrap_or_else(|_| "pg17".to_owned());
         Self::of(OwnServer::start(&kind, &[]), STANDBY)
     }
@@ -38,7 +38,7 @@ impl Pair {
     }
 
     /// The standby's URLs, with the bed's database.
-    fn other(&self) -> Postgres {
+    pub(crate) fn other(&self) -> Postgres {
         self.standby.addresses().in_database(&self.bed.name)
     }
 
@@ -50,7 +50,7 @@ impl Pair {
         OUTBOX.edit("<dsn>", &both)
     }
 
-    fn started(&self) -> Relay {
+    pub(crate) fn started(&self) -> Relay {
         let mut relay = self.bed.relay(&self.pipeline());
         relay.start();
         relay.wait_ready();
@@ -68,7 +68,7 @@ impl Pair {
 
     /// Waits until the slot is usable after a promotion. For that, the primary's slot must have moved past what the
     /// standby needs.
-    fn wait_in_step(&self) {
+    pub(crate) fn wait_in_step(&self) {
         self.wait_until_synchronised(self.bed.admin(), || connect(&self.other().admin_url));
     }
 
@@ -83,8 +83,18 @@ impl Pair {
         });
     }
 
+    /// Waits until the standby has replayed all that the primary has written.
+    pub(crate) fn wait_replicated(&self) {
+        let end = self.bed.log_end().to_string();
+        let mut standby = connect(&self.other().admin_url);
+        eventually(DEADLINE, &format!("replicated up to {end}"), || {
+            let replayed = standby.query_one("SELECT pg_last_wal_replay_lsn() >= $1::text::pg_lsn", &[&end]);
+            replayed.unwrap().get(0)
+        });
+    }
+
     /// Stops the standby from receiving the primary's later writes.
-    fn cut_off(&self) {
+    pub(crate) fn cut_off(&self) {
         let mut standby = connect(&self.other().admin_url);
         standby.batch_execute("ALTER SYSTEM SET primary_conninfo = ''").unwrap();
         standby.execute("SELECT pg_reload_conf()", &[]).unwrap();
@@ -95,7 +105,7 @@ impl Pair {
     }
 
     /// Kills the primary and promotes the standby. Returns a connection of the application to the new primary.
-    fn fail_over(&self) -> Client {
+    pub(crate) fn fail_over(&self) -> Client {
         self.primary.kill();
         let mut standby = connect(&self.other().admin_url);
         let promoted: bool = standby.query_one("SELECT pg_promote()", &[]).unwrap().get(0);
@@ -406,11 +416,7 @@ fn events_that_the_new_primary_lacks_halt_until_the_gap_is_accepted() {
 
     let mut app = pair.fail_over();
     app.emit("outbox", r#"{"payload": "on the new primary"}"#);
-    let error = relay.wait_halted(&[
-        "timeline 1 were published",
-        "to timeline 2 at",
-        "synchronized_standby_slots",
-    ]);
+    let error = relay.wait_halted(&["timeline 1 were read", "to timeline 2 at", "synchronized_standby_slots"]);
     assert!(error.contains(&ahead.to_string()), "{error}");
     relay.start_with(&["--accept-gap"]);
     relay.wait_ready();

@@ -2,7 +2,7 @@
 
 mod connection;
 mod encodings;
-mod failover;
+pub(crate) mod failover;
 mod gaps;
 mod large_transaction;
 mod lock;

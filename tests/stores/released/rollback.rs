@@ -1,8 +1,10 @@
 //! A pipeline of the last release is upgraded under load, and rolled back. `make test-rollback` builds that release.
 
+use std::collections::BTreeSet;
 use std::ffi::OsString;
 use std::fs;
 
+use crate::support::beds::held_events::{self, HOLD_ERROR, assert_arrived_in_order_of_keys, event, large_event};
 use crate::support::beds::kept_rows::{self, Writer};
 use crate::support::cli::program;
 use crate::support::kafka::Record;
@@ -11,7 +13,8 @@ use crate::support::queues::nats::Nats;
 use crate::support::queues::{self, Queue};
 use crate::support::relay::{COMPARE_INTERVAL, Relay};
 use crate::support::server::OwnServer;
-use crate::support::{Bed, Db, EditText, heavy, over_each, variable};
+use crate::support::target::{Answer, Target};
+use crate::support::{ANY_OUTBOX, Bed, Db, EditText, heavy, over_each, variable};
 
 fn released() -> OsString {
     variable("TAILPOST_TEST_RELEASED").into()
@@ -111,6 +114,82 @@ fn jetstream_loses_no_event(db: Db) {
 over_each!(a_fifo_queue_loses_no_event: #[ignore] postgres, #[ignore] mysql, #[ignore] mariadb);
 fn a_fifo_queue_loses_no_event(db: Db) {
     assert_queue_loses_no_event(db, &Aws::start("sqs"));
+}
+
+over_each!(a_rollback_during_a_hold_halts_at_the_held_event_and_loses_nothing: #[ignore] postgres, #[ignore] mysql, #[ignore] mariadb);
+fn a_rollback_during_a_hold_halts_at_the_held_event_and_loses_nothing(db: Db) {
+    for pipeline in [ANY_OUTBOX.to_owned(), kept_rows::exactly_once(ANY_OUTBOX)] {
+        let bed = Bed::new(db);
+        held_events::create_small_topic(&bed);
+        let mut relay = bed.relay(&pipeline).with_holds();
+        relay.expect_error(HOLD_ERROR);
+        relay.start_ready();
+        let mut app = bed.app();
+        for event in [event("a1"), large_event("a2"), event("b1"), event("a3")] {
+            app.emit(&event);
+        }
+        held_events::wait_held(&relay, 2);
+        relay.wait_published(2);
+        relay.stop();
+        assert_checkpoint_has_frontiers(&relay);
+
+        relay.program = released();
+        app.emit(&event("b2"));
+        relay.start();
+        relay.wait_halted(&["max.message.bytes"]);
+        assert_arrived_in_order_of_keys(&bed, &["a1", "b1"]);
+
+        // The upgrade holds the event again, and the second rollback comes with the repair.
+        relay.program = program();
+        relay.start();
+        app.emit(&event("a4"));
+        held_events::wait_held(&relay, 3);
+        relay.stop();
+        assert_checkpoint_has_frontiers(&relay);
+        held_events::raise_limit(&bed);
+        let all = ["a1", "a2", "a3", "a4", "b1", "b2", "b3", "b4"];
+        for (version, count) in [(released(), 7), (program(), 8)] {
+            app.emit(&event(all[count - 1]));
+            relay.program = version;
+            relay.run_once();
+            assert_arrived_in_order_of_keys(&bed, &all[..count]);
+        }
+    }
+}
+
+over_each!(a_rollback_while_a_webhook_is_behind_kafka_loses_nothing: #[ignore] postgres, #[ignore] mysql, #[ignore] mariadb);
+fn a_rollback_while_a_webhook_is_behind_kafka_loses_nothing(db: Db) {
+    const ROWS: u64 = 50;
+    let bed = kept_rows::bed(db);
+    let webhook = Target::new(|_, _| Answer::Status(503));
+    let sink = format!("{{type: http, config: {{id: hook, url: '{}'}}}}", webhook.url());
+    let pipeline = kept_rows::pipeline(&bed, "", "").edit("sinks: [", &format!("sinks: [{sink}, "));
+    let mut relay = bed.relay(&pipeline).with_holds();
+    relay.start_ready();
+    kept_rows::insert(&mut bed.app(), 0..ROWS);
+    bed.committed_reader(&["events"]).exactly(ROWS as usize);
+    relay.stop();
+    assert_checkpoint_has_frontiers(&relay);
+
+    let refused = webhook.requests().len();
+    webhook.behave(|_, _| Answer::Status(200));
+    for (version, rows) in [(released(), ROWS + 1), (program(), ROWS + 2)] {
+        kept_rows::insert(&mut bed.app(), rows - 1..rows);
+        relay.program = version;
+        relay.run_once();
+        kept_rows::account(rows, bed.committed_reader(&["events"]).all()).assert_sound();
+        let requests = webhook.requests();
+        let numbers = requests[refused..]
+            .iter()
+            .map(|request| super::json(request.text())["n"].as_u64());
+        assert_eq!(BTreeSet::from_iter(numbers), BTreeSet::from_iter((0..rows).map(Some)));
+    }
+}
+
+/// The last release does not know this part of a checkpoint.
+fn assert_checkpoint_has_frontiers(relay: &Relay) {
+    let saved = relay.position_in_any_store().expect("a checkpoint");
+    assert!(saved.history.frontiers.is_some(), "{saved}");
 }
 
 const MANY_ROWS: u64 = 150_000;

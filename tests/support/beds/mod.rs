@@ -2,6 +2,7 @@
 
 pub mod any;
 pub mod app;
+pub mod held_events;
 pub mod kept_rows;
 pub mod managed_admin;
 pub mod marked_rows;
