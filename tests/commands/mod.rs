@@ -15,6 +15,7 @@ mod managed_services;
 mod marks;
 mod otlp;
 mod page;
+mod page_of_a_hold;
 mod pause;
 mod reload;
 mod rendered_remedies;

@@ -108,6 +108,14 @@ impl Browser {
         });
     }
 
+    /// Sends this password with each later request, as after the browser's prompt for one.
+    pub fn log_in(&mut self, password: &str) {
+        let credentials = BASE64_STANDARD.encode(format!("anybody:{password}"));
+        self.call("Network.enable", json!({}));
+        let headers = json!({"headers": {"Authorization": format!("Basic {credentials}")}});
+        self.call("Network.setExtraHTTPHeaders", headers);
+    }
+
     pub fn show_on(&mut self, screen: Screen) {
         let size = json!({"width": screen.width, "height": screen.height, "deviceScaleFactor": 1, "mobile": false});
         self.call("Emulation.setDeviceMetricsOverride", size);

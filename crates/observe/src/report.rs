@@ -446,6 +446,11 @@ pub(crate) fn unix_seconds(time: SystemTime) -> u64 {
     time.duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs())
 }
 
+/// Whether a pipeline in this state follows the database's log. If not, its figures about that log are old.
+pub(crate) fn is_at_work(state: &State) -> bool {
+    !state.is_stopped_or_failed() && !matches!(state, State::StandBy { .. })
+}
+
 #[cfg(test)]
 pub(super) mod tests {
     use std::collections::BTreeSet;

@@ -10,7 +10,10 @@ use tailpost_core::report::{Diagnosis, Failure};
 use tailpost_facts::{DEV_WARNING, Hold, PipelinePart, RetainedLog, State};
 
 use super::problems::{Problem, ProblemKind};
-use super::report::{BackfillReport, PipelineReport, SinkReport, SinkRetryReport};
+use super::report::{BackfillReport, PipelineReport, SinkReport, SinkRetryReport, is_at_work};
+
+/// Replaces a figure about the log if the pipeline is not at work.
+const UNKNOWN_WHILE_STOPPED: &str = "not known, because this process does not read the log";
 
 /// The subject of a status line.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -200,6 +203,8 @@ pub(super) fn status_detail_lines(pipeline: &PipelineReport) -> Vec<StatusLine> 
     );
     let oldest = match p.oldest_unpublished_seconds {
         seconds if seconds > 0.0 => format!("{} old", format_seconds(seconds)),
+        _ if !is_at_work(&p.source) => UNKNOWN_WHILE_STOPPED.to_owned(),
+        _ if p.hold.is_some() => "none but the held events".to_owned(),
         _ => "none".to_owned(),
     };
     say(LineSubject::OldestUnpublished, Some(oldest));
@@ -216,9 +221,7 @@ pub(super) fn status_detail_lines(pipeline: &PipelineReport) -> Vec<StatusLine> 
     p.sinks
         .iter()
         .for_each(|sink| say(LineSubject::BusyKey, describe_backlogged_key(sink)));
-    let bytes = p.lag_bytes.map_or("not known yet".to_owned(), |bytes| {
-        format!("{} of log", format_size(bytes))
-    });
+    let bytes = describe_log_bytes(p, p.lag_bytes);
     let seconds = (p.lag_seconds > 0.0).then(|| format!("; oldest event in flight: {}", format_seconds(p.lag_seconds)));
     say(LineSubject::Lag, Some(bytes + &seconds.unwrap_or_default()));
     let stalled = (p.stalled_seconds >= 1.0).then(|| format!("no progress for {}", format_seconds(p.stalled_seconds)));
@@ -244,10 +247,9 @@ pub(super) fn status_detail_lines(pipeline: &PipelineReport) -> Vec<StatusLine> 
             .iter()
             .for_each(|one| say(LineSubject::Sink, Some(describe_sink(one))));
     }
-    say(
-        LineSubject::ServerKeeps,
-        p.server_keeps.as_ref().map(describe_retained_log),
-    );
+    let when = if is_at_work(&p.source) { "" } else { "last seen: " };
+    let kept = p.server_keeps.as_ref().map(describe_retained_log);
+    say(LineSubject::ServerKeeps, kept.map(|kept| format!("{when}{kept}")));
     say(LineSubject::Restarts, Some(p.restarts.to_string()));
     let gaps = (p.accepted_gaps > 0).then(|| p.accepted_gaps.to_string());
     say(LineSubject::AcceptedGaps, gaps);
@@ -416,10 +418,19 @@ fn describe_retries(retry: &SinkRetryReport) -> String {
 
 fn describe_pending_events(p: &PipelineReport) -> String {
     let pending = &p.states.pending;
-    let bytes = pending.bytes.map_or("not known yet".to_owned(), |bytes| {
-        format!("{} of log", format_size(bytes))
-    });
+    let bytes = describe_log_bytes(p, pending.bytes);
+    if !is_at_work(&p.source) {
+        return bytes;
+    }
     format!("{bytes}; {} read and waiting to be sent", pending.events_read)
+}
+
+fn describe_log_bytes(p: &PipelineReport, bytes: Option<u64>) -> String {
+    match bytes {
+        Some(bytes) => format!("{} of log", format_size(bytes)),
+        None if is_at_work(&p.source) => "not known yet".to_owned(),
+        None => UNKNOWN_WHILE_STOPPED.to_owned(),
+    }
 }
 
 /// The sum, followed by the count of each reason that has occurred.

@@ -6,6 +6,8 @@ use tailpost_core::sequence_fault::SequenceFault;
 use tailpost_core::skip::SkipReason;
 use tailpost_facts::{Counter, OutboxSize};
 
+use crate::report::is_at_work;
+
 use super::{
     AddCount, AddSample, DeadLetterReason, Metric, MetricReading, PipelineReport, RetainedLog, SinkReport, State,
 };
@@ -163,7 +165,7 @@ pub(crate) const METRICS: &[Metric] = &[
         name: "pending_events",
         labels: &[],
         help: "Events that were read and wait to be sent. Unread events are not counted",
-        reading: MetricReading::Gauge(|s| Some(s.states.pending.events_read as f64)),
+        reading: MetricReading::Gauge(|s| is_at_work(&s.source).then_some(s.states.pending.events_read as f64)),
     },
     Metric {
         name: "in_flight_events",
@@ -244,6 +246,7 @@ pub(crate) const METRICS: &[Metric] = &[
         reading: MetricReading::Gauge(|s| {
             s.server_keeps
                 .as_ref()
+                .filter(|_| is_at_work(&s.source))
                 .and_then(RetainedLog::bytes)
                 .map(|bytes| bytes as f64)
         }),

@@ -5,7 +5,7 @@ use tailpost_facts::{PipelinePart, RetainedLog, State};
 
 use super::PipelineView;
 use super::number_format::{format_bytes, format_count, format_count_with_noun, format_duration};
-use crate::report::{PipelineReport, SinkReport};
+use crate::report::{PipelineReport, SinkReport, is_at_work};
 
 /// One box of the picture.
 struct DiagramBox {
@@ -16,6 +16,18 @@ struct DiagramBox {
     notes: Vec<String>,
     /// A word or two that mark the box as the place of a fault.
     fault: Option<&'static str>,
+}
+
+impl DiagramBox {
+    fn without_figure(title: &str) -> Self {
+        Self {
+            title: title.to_owned(),
+            figure: "?".to_owned(),
+            unit: "not known",
+            notes: Vec::new(),
+            fault: None,
+        }
+    }
 }
 
 impl Render for DiagramBox {
@@ -65,6 +77,12 @@ fn database_log_diagram_box(pipeline: &PipelineReport, fault: Option<&'static st
         Some(RetainedLog::Oplog { .. }) => "Oplog",
         None => "Database log",
     };
+    if !is_at_work(&pipeline.source) {
+        return DiagramBox {
+            fault,
+            ..DiagramBox::without_figure(title)
+        };
+    }
     let (figure, unit) = match (pipeline.lag_bytes, kept.and_then(RetainedLog::oplog_seconds)) {
         (Some(lag), _) => (format_bytes(lag as f64), "to deliver"),
         (None, Some((left, _))) => (crate::status_lines::format_age(left), "left"),
@@ -93,6 +111,12 @@ fn database_log_diagram_box(pipeline: &PipelineReport, fault: Option<&'static st
 fn queue_diagram_box(pipeline: &PipelineReport) -> DiagramBox {
     let events = &pipeline.events;
     let mut notes = vec![format!("{} received", format_count(events.received))];
+    if !is_at_work(&pipeline.source) {
+        return DiagramBox {
+            notes,
+            ..DiagramBox::without_figure("Read")
+        };
+    }
     let pending = &pipeline.states.pending;
     // A full queue stops the source, and events that it has not read cannot be counted.
     if pending.events_read > 0 && pending.bytes.is_some_and(|bytes| bytes > 0) {
@@ -109,6 +133,7 @@ fn queue_diagram_box(pipeline: &PipelineReport) -> DiagramBox {
 
 fn in_flight_diagram_box(pipeline: &PipelineReport, fault: Option<&'static str>) -> DiagramBox {
     let mut notes = vec![format_bytes(pipeline.in_flight_bytes as f64)];
+    notes.extend((pipeline.hold.as_ref()).map(|hold| format!("{} held", format_count(hold.events))));
     let age = pipeline.oldest_unpublished_seconds;
     notes.extend((age > 0.0).then(|| format!("oldest {}", format_duration(age))));
     DiagramBox {

@@ -14,7 +14,7 @@ use super::stall::{Circumstances, Stall, judge_progress};
 use super::{PipelineStatus, readiness};
 use crate::report::{
     BackfillReport, Events, Measurements, OldestEvent, Pending, PipelineReport, PositionsReport, RetryReport,
-    SinkReport, States, seconds_until, unix_seconds,
+    SinkReport, States, is_at_work, seconds_until, unix_seconds,
 };
 
 const MAX_RETRIED_EVENTS: usize = 5;
@@ -46,8 +46,8 @@ impl PipelineStatus {
         let oldest_us = oldest.into_iter().flatten().max().map(|Reverse(oldest)| oldest);
         let stall = self.find_stall(&facts, &in_flight);
         let mut not_ready = self.list_not_ready_reasons(&facts, &sinks, stall);
-        // Another instance, or the next run, may have ended the hold.
-        let is_at_work = !facts.state.is_stopped_or_failed() && !matches!(facts.state, State::StandBy { .. });
+        // Otherwise another instance, or the next run, may have ended the hold, and the log has grown unseen.
+        let is_at_work = is_at_work(&facts.state);
         let hold = handles.hold().filter(|_| is_at_work);
         let counting_hold = handles.hold_of_counting_sinks().filter(|_| is_at_work);
         not_ready.extend(counting_hold.map(|hold| NotReady::new(PipelinePart::Pipeline, hold.describe())));
@@ -99,7 +99,7 @@ impl PipelineStatus {
             retry: choose_retry_to_report(facts.retry.filter(|_| is_waiting), &sinks),
             states: States {
                 pending: Pending {
-                    bytes: log.pending_bytes(),
+                    bytes: log.pending_bytes().filter(|_| is_at_work),
                     events_read: log.pending_events(),
                 },
                 claimed: totals.in_flight_count(),
@@ -124,7 +124,7 @@ impl PipelineStatus {
                 .iter()
                 .sum(),
             in_flight_bytes: self.values_of_counting_sinks(|sink| in_flight[sink].bytes).iter().sum(),
-            lag_bytes: log.lag_bytes(),
+            lag_bytes: log.lag_bytes().filter(|_| is_at_work),
             lag_seconds: age_seconds(oldest_us),
             oldest_unpublished_seconds: age_seconds(oldest_us).max(age_seconds(log.oldest_pending_time_us())),
             oldest_event: oldest_pending_event(&sinks),
