@@ -1,9 +1,11 @@
 """Runs the image and the chart's pods without an engine or a cluster.
 
 A container is a sandbox with the binary, its libraries, root certificates and its mounts. It has no shell, and its root is read-only.
-Port 9095 becomes a free port of 127.0.0.1. Only a cluster can test scheduling, probes, sidecars and the owners of volumes.
+Port 9095 becomes a free port of 127.0.0.1. An update waits for each new pod's readiness probe.
+Only a cluster can test scheduling, the timing of probes, sidecars and the owners of volumes.
 """
 
+import http.client
 import json
 import os
 import re
@@ -12,6 +14,7 @@ import shutil
 import signal
 import ssl
 import subprocess
+from contextlib import closing, suppress
 from pathlib import Path
 
 import yaml
@@ -57,6 +60,12 @@ class Container:
 
     def is_running(self):
         return self.process and self.process.poll() is None
+
+    def status_code(self, path):
+        """Returns None if the container does not answer."""
+        with closing(http.client.HTTPConnection(self.address, timeout=DEADLINE_SECONDS)) as connection, suppress(OSError):
+            connection.request("GET", path)
+            return connection.getresponse().status
 
     def stop(self):
         if self.is_running():
@@ -159,6 +168,12 @@ class Cluster(Platform):
                 if old:
                     old.stop()
                 self.start_pod(index)
+                # A rolling update goes on only after this, and so does `helm upgrade --wait`.
+                wait_until(f"pod {index} is ready", lambda index=index: self.passes_probe(index, "readinessProbe"))
+
+    def passes_probe(self, index, name):
+        probe = self.stateful_set["spec"]["template"]["spec"]["containers"][0].get(name)
+        return not probe or self.containers[index].status_code(probe["httpGet"]["path"]) == 200
 
     def pod_name(self, index):
         return f"{self.stateful_set['metadata']['name']}-{index}"

@@ -61,8 +61,8 @@ class Shop:
         topic = ConfigResource("topic", self.topics[0], incremental_configs=[entry])
         ADMIN.incremental_alter_configs([topic])[topic].result()
 
-    def write(self, count=10, event_type="Placed", padding=""):
-        rows = (f"('42', '{event_type}', '{json.dumps([self.written + index, padding])}')" for index in range(count))
+    def write(self, count=10, event_type="Placed", padding="", key="42"):
+        rows = (f"('{key}', '{event_type}', '{json.dumps([self.written + index, padding])}')" for index in range(count))
         self.sql(f"INSERT INTO {self.name}.outbox (aggregate_id, event_type, payload) VALUES {', '.join(rows)}")
         self.written += count
 
@@ -203,6 +203,30 @@ def add_standby(cluster, shop):
     shop.expect_each_event_once()
 
 
+def repair_hold(cluster, shop):
+    """Replaces both pods twice while `/readyz` fails. Only the second rollout brings the repair."""
+    file = cluster.folder / "orders.yaml"
+    file.write_text(file.read_text().replace("  errors: {rejected: halt}\n", ""))
+    cluster.run("deploy --set standby=true,podAnnotations.rollout=first")
+    shop.write(1, event_type="WithoutTopic")
+    shop.write(2)
+
+    def expect_hold():
+        wait_for_output(cluster, "for n in 0 1; do ./shop-tailpost-$n tailpost status; done", "3 events are held")
+        assert [pod.status_code("/readyz") for pod in cluster.containers] == [503, 503]
+        assert all(cluster.passes_probe(index, probe) for index in (0, 1) for probe in ("readinessProbe", "livenessProbe"))
+        shop.write(1, key="other")
+        wait_until("the other key's event has arrived", lambda: shop.written - 1 in shop.received())
+
+    expect_hold()
+    cluster.run("deploy --set standby=true,podAnnotations.rollout=second")
+    expect_hold()
+    file.write_text(file.read_text().replace("${event_type}", "Placed"))
+    cluster.run("deploy --set standby=true,podAnnotations.rollout=third")
+    shop.expect_each_event_once()
+    wait_until("one pod is ready", lambda: 200 in [pod.status_code("/readyz") for pod in cluster.containers])
+
+
 def add_volume(cluster, shop):
     """Follows the chart's advice for a release without `persistence`."""
     cluster.run("kubectl --namespace default delete statefulset shop-tailpost")
@@ -233,6 +257,11 @@ with prepared(Cluster, "postgres") as (cluster, shop):
     add_standby(cluster, shop)
     remove(cluster, shop)
     assert not shop.for_each_slot("slot_name")
+
+with prepared(Cluster, "postgres") as (cluster, shop):
+    follow(cluster, "Run on Kubernetes")
+    expect_delivery(cluster, shop)
+    repair_hold(cluster, shop)
 
 with prepared(Cluster, "mysql", stores=LOCAL_STORES) as (cluster, shop):
     follow(cluster, "Run on Kubernetes", without="persistence")

@@ -77,7 +77,7 @@ spec:
           {{- else }}
           args: {{ toJson $words }}
           livenessProbe: {httpGet: {path: /healthz, port: http}, timeoutSeconds: 5, failureThreshold: 6}
-          # Not /readyz: a target's outage would then hold back the update that mends it.
+          # Not /readyz: a target's outage or a held event would then block the update that repairs it.
           readinessProbe: {httpGet: {path: /healthz, port: http}, timeoutSeconds: 5}
           {{- end }}
           # An image of your own may lack the directory and the variable, which the commands of `kubectl exec` need.
