@@ -5,12 +5,16 @@
 //! ([`world`]). Meanwhile, [`watch`] checks that nothing is confirmed before it is saved. Then all faults are repaired,
 //! the backlog drains, and the topic is compared with the committed messages ([`verdict`]).
 //!
+//! With an odd seed, an oversized message holds its key until the topic's limit is raised ([`holds`]). With an even seed,
+//! the relay skips that message.
+//!
 //! `make test-all` does a short run on each database in each mode. `make chaos SEED=n MINUTES=m` does the same for
 //! longer. Faults are timed by the clock: a seed gives the same faults and the same transactions, but not the same
 //! interleaving.
 
 mod brokers;
 mod history;
+mod holds;
 mod people;
 mod schedule;
 mod verdict;
@@ -48,9 +52,27 @@ pub enum Mode {
     ExactlyOnce,
 }
 
+/// The error policy for a message that the broker refuses.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum RejectionPolicy {
+    Hold,
+    Skip,
+}
+
+impl RejectionPolicy {
+    /// A run that begins with an older release skips, because that release may not know holds.
+    fn of_run(seed: u64) -> Self {
+        if seed.is_multiple_of(2) || world::released_program().is_some() {
+            Self::Skip
+        } else {
+            Self::Hold
+        }
+    }
+}
+
 impl Mode {
     /// The pipeline file.
-    fn pipeline(self, db: Db) -> String {
+    fn pipeline(self, db: Db, policy: RejectionPolicy) -> String {
         let outbox = match db {
             Db::Postgres => "prefixes: [outbox], tables: [public.outbox]",
             _ => "<outbox>",
@@ -67,7 +89,11 @@ impl Mode {
             Self::File => "{type: file}",
             Self::Topic | Self::ExactlyOnce => "{type: kafka, config: {topic: '<name>.positions'}}",
         };
-        format!("{text}  checkpoint: {checkpoint}\n  errors: {{rejected: skip}}\n")
+        let policy = match policy {
+            RejectionPolicy::Hold => "hold",
+            RejectionPolicy::Skip => "skip",
+        };
+        format!("{text}  checkpoint: {checkpoint}\n  errors: {{rejected: {policy}}}\n")
     }
 
     /// Whether several instances share one checkpoint.
@@ -120,7 +146,7 @@ fn run(db: Db, mode: Mode) {
         "chaos: {mode:?} over {db:?}, seed {seed}, {} s of faults",
         length.as_secs()
     );
-    let world = World::new(db, mode);
+    let world = World::new(db, mode, RejectionPolicy::of_run(seed));
     let report = happen(&world, mode, seed, length);
     println!("{report}");
     let violations = report.violations();
@@ -146,13 +172,18 @@ impl Drop for Ending<'_> {
 }
 
 /// The drain has no fixed deadline. A longer run leaves more oversized messages, and each costs several restarts.
-fn wait_until_drained(world: &World) {
+fn wait_until_drained(world: &World, mode: Mode) {
     let end = world.bed.log_end();
     let is_done = || world.is_over() || world.is_done(&end);
+    let mut reloaded_holds = 0;
     while !is_done() {
         let saved = world.saved();
         eventually(PROGRESS, "the checkpoint moves", || {
             thread::sleep(LOOK);
+            let holds = holds::count_holds(world);
+            if mode == Mode::ExactlyOnce && std::mem::replace(&mut reloaded_holds, holds) < holds {
+                holds::reload_holding_instances(world);
+            }
             is_done() || world.saved().is_some_and(|now| Some(now) != saved)
         });
     }
@@ -187,7 +218,7 @@ fn happen(world: &World, mode: Mode, seed: u64, length: Duration) -> Report {
         });
         let faulty = begun.elapsed();
         let committed = workload.finish(writing);
-        wait_until_drained(world);
+        wait_until_drained(world, mode);
         drained.store(true, Ordering::Relaxed);
         (committed, slot.join().expect("the watcher of the slot"), faulty)
     });
@@ -221,6 +252,7 @@ fn happen(world: &World, mode: Mode, seed: u64, length: Duration) -> Report {
         faulty,
         lasted,
         saves_failed,
+        holds: holds::count_holds(world),
         committed: workload.committed(),
         account,
         repeated,

@@ -38,7 +38,7 @@ pub enum Fault {
     HugeTransaction,
     /// A column is added to the outbox table.
     AlterTable,
-    /// A message that the broker refuses, among others.
+    /// A message that the broker refuses, among others. If the relay holds it, the topic's limit is raised after a while.
     OversizedMessage,
 }
 
@@ -161,8 +161,8 @@ fn rules(mode: Mode) -> Vec<Rule> {
             &[
                 (HugeTransaction, &at_once),
                 (AlterTable, &at_once),
-                (OversizedMessage, &at_once),
-                (OversizedMessage, &at_once),
+                (OversizedMessage, &soon),
+                (OversizedMessage, &(4.0..=12.0)),
             ],
         ),
     ];

@@ -18,6 +18,8 @@ pub struct Report {
     pub lasted: Duration,
     /// How often saving the checkpoint began to fail.
     pub saves_failed: usize,
+    /// How often a hold began.
+    pub holds: usize,
     pub committed: u64,
     pub account: Account,
     /// Deliveries beyond the first.
@@ -120,8 +122,8 @@ impl fmt::Display for Report {
         )?;
         writeln!(
             f,
-            "  looks at what is confirmed {}; saves that failed {}",
-            self.looks_at_slot, self.saves_failed
+            "  looks at what is confirmed {}; saves that failed {}; holds {}",
+            self.looks_at_slot, self.saves_failed, self.holds
         )?;
         write!(f, "  faults {:?}", self.happened.faults)
     }

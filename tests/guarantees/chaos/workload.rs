@@ -37,6 +37,7 @@ pub struct Workload {
     door: Door,
     seed: u64,
     stop: AtomicBool,
+    is_resting: AtomicBool,
     committed: AtomicU64,
     /// The messages of the additional connections, which write one transaction each.
     others: Mutex<Vec<Written>>,
@@ -51,6 +52,7 @@ impl Workload {
             door: door.clone(),
             seed,
             stop: AtomicBool::new(false),
+            is_resting: AtomicBool::new(false),
             committed: AtomicU64::new(0),
             others: Mutex::default(),
         }
@@ -74,6 +76,11 @@ impl Workload {
         self.stop.store(true, Ordering::Relaxed);
     }
 
+    /// While the writers rest, a long wait for a slow relay does not add to its backlog.
+    pub fn set_resting(&self, is_resting: bool) {
+        self.is_resting.store(is_resting, Ordering::Relaxed);
+    }
+
     fn is_stopped(&self) -> bool {
         self.stop.load(Ordering::Relaxed)
     }
@@ -90,6 +97,10 @@ impl Workload {
         let mut written = Written::default();
         let mut app = None;
         while !self.is_stopped() {
+            if self.is_resting.load(Ordering::Relaxed) {
+                thread::sleep(AWAY);
+                continue;
+            }
             let max = if random.random_ratio(1, 20) { LARGE } else { SMALL };
             let numbers = written.committed..written.committed + random.random_range(1..=max);
             let messages = |random: &mut StdRng, numbers: std::ops::Range<u64>| -> Vec<Event> {
@@ -117,21 +128,35 @@ impl Workload {
 
     /// Writes a huge transaction.
     pub fn write_huge(&self) {
-        self.write_as_another(HUGE, None);
+        self.write_as_another(HUGE, OTHER_KEYS, |_| {});
     }
 
-    /// Writes a message that is too large for the topic even when compressed, in the middle of other messages.
-    pub fn write_oversized(&self) {
+    /// Writes an oversized message that must not arrive, in the middle of other messages.
+    pub fn write_oversized_to_skip(&self) {
+        self.write_as_another(COMPANY, OTHER_KEYS, |messages| {
+            messages.insert(messages.len() / 2, vec![self.made_oversized(event(0, 0, None))]);
+        });
+    }
+
+    /// Writes an oversized message that must arrive, between earlier and later messages of its key.
+    pub fn write_oversized_to_hold(&self) -> Outcome {
+        self.write_as_another(COMPANY, KEYS, |messages| {
+            let middle = messages.len() / 2;
+            messages[middle][0] = self.made_oversized(messages[middle][0].clone());
+        })
+    }
+
+    /// Makes the message too large for the topic, even when it is compressed.
+    fn made_oversized(&self, mut event: Event) -> Event {
         let mut random = StdRng::seed_from_u64(self.seed);
-        let noise = (0..2 * MAX_MESSAGE_BYTES).map(|_| char::from(random.sample(Alphanumeric)));
-        let mut oversized = event(0, 0, None);
-        oversized.payload = Some(format!("{{\"noise\": \"{}\"}}", noise.collect::<String>()));
-        self.write_as_another(COMPANY, Some(oversized));
+        let noise = String::from_iter((0..2 * MAX_MESSAGE_BYTES).map(|_| char::from(random.sample(Alphanumeric))));
+        let payload = event.payload.as_mut().expect("a payload");
+        payload.insert_str(1, &format!("\"noise\": \"{noise}\", "));
+        event
     }
 
-    /// Writes `count` messages in one transaction on a new connection. `among_them` is an extra message that must not
-    /// arrive.
-    fn write_as_another(&self, count: u64, among_them: Option<Event>) {
+    /// Writes `count` messages in one transaction on a new connection. `change` gets the messages of each statement first.
+    fn write_as_another(&self, count: u64, keys: u64, change: impl FnOnce(&mut Vec<Vec<Event>>)) -> Outcome {
         let at = {
             let mut others = self.others.lock().unwrap();
             others.push(Written::default());
@@ -140,27 +165,27 @@ impl Workload {
         let connection = WRITERS + at as u64;
         let parts = (0..count).step_by(STATEMENT).map(|first| {
             let numbers = first..count.min(first + STATEMENT as u64);
-            let messages = numbers.map(|number| event(connection, number % OTHER_KEYS, Some(number)));
+            let messages = numbers.map(|number| event(connection, number % keys, Some(number)));
             messages.collect()
         });
         let mut messages: Vec<Vec<Event>> = parts.collect();
-        if let Some(event) = among_them {
-            messages.insert(messages.len() / 2, vec![event]);
-        }
+        change(&mut messages);
         let transaction = Transaction {
             messages,
             undone: None,
             rows: self.door.db != Db::Postgres,
         };
-        let unknown = match self.commit_at_last(&mut None, &transaction) {
+        let outcome = self.commit_at_last(&mut None, &transaction);
+        let unknown = match outcome {
             Outcome::Committed => Vec::new(),
             Outcome::Unknown => iter::once(0..count).collect(),
-            Outcome::Abandoned => return,
+            Outcome::Abandoned => return outcome,
         };
         self.others.lock().unwrap()[at] = Written {
             committed: count,
             unknown,
         };
+        outcome
     }
 
     /// Adds a column to the outbox table.
@@ -208,7 +233,7 @@ impl Workload {
 
 /// The outcome of a transaction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Outcome {
+pub enum Outcome {
     Committed,
     /// The connection was lost during the COMMIT.
     Unknown,

@@ -1,6 +1,7 @@
 //! The servers, the links between them and the relay, and how each fault is applied to them.
 
 use std::collections::BTreeMap;
+use std::ffi::OsString;
 use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -11,11 +12,12 @@ use std::{fs, thread};
 use rustix::process::Signal;
 use tailpost_core::position::{Checkpoint, Position};
 
-use super::Mode;
 use super::brokers::{CLUSTER_PARTITIONS, LinkedBroker, is_cluster_wanted, link_addresses, start_brokers};
 use super::schedule::{Event, Fault};
 use super::workload::Workload;
+use super::{Mode, RejectionPolicy, holds};
 use crate::support::beds::any::LogEnd;
+use crate::support::beds::held_events::HOLD_ERROR;
 use crate::support::cli::program;
 use crate::support::faults::proxy::Proxy;
 use crate::support::kafka::positions::Positions;
@@ -32,7 +34,7 @@ const SLOW: Duration = Duration::from_millis(60);
 /// How long a fault waits for events to be published.
 const TIMEOUT: Duration = Duration::from_secs(60);
 /// How often to check whether a fault or the run has ended.
-const POLL: Duration = Duration::from_millis(20);
+pub const POLL: Duration = Duration::from_millis(20);
 
 /// The servers, links and relay instances of a run.
 pub struct World {
@@ -41,6 +43,7 @@ pub struct World {
     instances: Vec<Mutex<Instance>>,
     pub bed: Bed,
     mode: Mode,
+    policy: RejectionPolicy,
     database_link: Proxy,
     database: OwnServer,
     brokers: Vec<LinkedBroker>,
@@ -82,9 +85,14 @@ pub fn now_ms() -> i64 {
     i64::try_from(now.as_millis()).expect("a time")
 }
 
+/// The binary of an older release; `None` if the run has only the tested binary.
+pub fn released_program() -> Option<OsString> {
+    std::env::var_os("TAILPOST_TEST_RELEASED").filter(|path| !path.is_empty())
+}
+
 impl World {
     /// Starts the servers and a relay, and waits until the relay streams.
-    pub fn new(db: Db, mode: Mode) -> Self {
+    pub fn new(db: Db, mode: Mode, policy: RejectionPolicy) -> Self {
         let (brokers, database) = thread::scope(|scope| {
             let broker = scope.spawn(start_brokers);
             let database = OwnServer::of(db, "");
@@ -109,12 +117,13 @@ impl World {
         let direct = address_of(&bed);
         let database_link = Proxy::start(&direct);
         let pipeline = bed
-            .fill(&mode.pipeline(db))
+            .fill(&mode.pipeline(db, policy))
             .edit(&direct, &database_link.address())
             .edit(&bed.kafka.brokers, &link_addresses(&brokers));
         let instances = (0..if mode.is_shared() { 2 } else { 1 }).map(|at| {
             let mut relay = bed
                 .relay(&pipeline)
+                .with_holds()
                 .env(COMPARE_INTERVAL, "2000")
                 .env("TAILPOST_LOG", "info,tailpost_relay=debug");
             // Errors caused by a full disk.
@@ -123,6 +132,9 @@ impl World {
             // Caused by a message that the broker refuses: the producer fails, and the next producer sends its records
             // again.
             relay.expect_error("unable to satisfy gap-less guarantee");
+            if policy == RejectionPolicy::Hold {
+                relay.expect_error(HOLD_ERROR);
+            }
             if mode.is_shared() {
                 // librdkafka's own errors for a failed transaction or a fenced producer.
                 for text in ["TXNERR", "ADDPARTS", "FATAL", "GETPID"] {
@@ -130,8 +142,7 @@ impl World {
                 }
             }
             // With an older release, the instance is upgraded at its first restart.
-            let released = std::env::var_os("TAILPOST_TEST_RELEASED").filter(|path| !path.is_empty());
-            relay.program = released.map_or_else(program, Into::into);
+            relay.program = released_program().unwrap_or_else(program);
             relay.start();
             relay.program = program();
             if at == 0 {
@@ -143,6 +154,7 @@ impl World {
             instances: instances.collect(),
             bed,
             mode,
+            policy,
             database_link,
             database,
             brokers,
@@ -260,7 +272,10 @@ impl World {
             Fault::FillDisk => self.fill_disk(lasts),
             Fault::HugeTransaction => workload.write_huge(),
             Fault::AlterTable => workload.alter(count),
-            Fault::OversizedMessage => workload.write_oversized(),
+            Fault::OversizedMessage => match self.policy {
+                RejectionPolicy::Hold => holds::hold_a_key(self, workload, lasts),
+                RejectionPolicy::Skip => workload.write_oversized_to_skip(),
+            },
         }
     }
 

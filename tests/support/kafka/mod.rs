@@ -139,21 +139,30 @@ impl Kafka {
 
     /// Changes the settings of an existing topic. Settings that are not listed return to their defaults.
     pub fn alter_topic(&self, name: &str, configs: &[(&str, &str)]) {
+        self.try_alter_topic(name, configs)
+            .unwrap_or_else(|error| panic!("alter topic {name}: {error}"));
+        for (config, value) in configs {
+            eventually(DEADLINE, &format!("{config}={value} on the broker"), || {
+                self.topic_config(name, config) == *value
+            });
+        }
+    }
+
+    /// Like `alter_topic`, but does not wait until the broker uses the settings.
+    ///
+    /// # Errors
+    /// If the broker is unavailable, or refuses the change.
+    pub fn try_alter_topic(&self, name: &str, configs: &[(&str, &str)]) -> Result<(), KafkaError> {
         let altered = AlterConfig::new(ResourceSpecifier::Topic(name));
         let altered = configs
             .iter()
             .fold(altered, |altered, (name, value)| altered.set(name, value));
         let options = AdminOptions::new().operation_timeout(Some(ANSWER));
         let admin = self.admin();
-        let results = wait(admin.alter_configs([&altered], &options)).expect("alter a topic");
-        for result in results {
-            result.unwrap_or_else(|(_, error)| panic!("alter topic {name}: {error}"));
+        for result in wait(admin.alter_configs([&altered], &options))? {
+            result.map_err(|(_, code)| KafkaError::AdminOp(code))?;
         }
-        for (config, value) in configs {
-            eventually(DEADLINE, &format!("{config}={value} on the broker"), || {
-                self.topic_config(name, config) == *value
-            });
-        }
+        Ok(())
     }
 
     /// Removes the oldest records of partition 0, as retention does.
