@@ -9,7 +9,7 @@ use crate::error::{BenchError, Tried};
 use crate::event::Expected;
 use crate::kafka::Broker;
 use crate::pipeline::{Pipeline, Tailpost};
-use crate::process::Usage;
+use crate::process::{Running, Usage};
 use crate::servers::variable;
 use crate::settings::Settings;
 
@@ -52,6 +52,16 @@ impl Bench {
     /// The file for a program's output, which is quoted if the program fails.
     pub fn log(&self, name: &str) -> PathBuf {
         self.folder.path().join(format!("{name}.log"))
+    }
+
+    /// Starts an instance with a new state directory, as a new container has.
+    pub fn start_container(&self, pipelines: &[Pipeline]) -> Result<Running, BenchError> {
+        let container = Tailpost {
+            binary: self.tailpost.binary.clone(),
+            folder: self.tailpost.folder.join(self.unique_name()),
+            brokers: self.tailpost.brokers.clone(),
+        };
+        container.start(pipelines)
     }
 
     /// Drains once into new topics, then verifies their content. The verification is not timed.

@@ -23,6 +23,7 @@ pub enum Keys {
     Many,
     /// One key has a tenth of the events.
     BusyTenth,
+    Hundred,
     One,
 }
 
@@ -34,6 +35,7 @@ impl Keys {
         match self {
             Self::Absent => None,
             Self::One => Some(0),
+            Self::Hundred => Some(number % 100),
             Self::BusyTenth if number.is_multiple_of(10) => Some(0),
             Self::Usual | Self::BusyTenth => Some(key(number)),
             Self::Many => Some(number.wrapping_mul(37) % Self::LIMIT),
@@ -45,6 +47,7 @@ impl Keys {
         match self {
             Self::Absent => "NULL",
             Self::One => "0",
+            Self::Hundred => "n % 100",
             Self::BusyTenth => "CASE WHEN n % 10 = 0 THEN 0 ELSE n * 37 % 1000 END",
             Self::Usual => "n * 37 % 1000",
             Self::Many => "n * 37 % 10000",

@@ -13,7 +13,6 @@ use crate::error::{BenchError, Tried};
 use crate::event::number;
 use crate::kafka::PARTITIONS;
 use crate::latency::Subject;
-use crate::pipeline::Tailpost;
 use crate::results::{Results, Start};
 
 const WRITE_INTERVAL: Duration = Duration::from_millis(10);
@@ -62,15 +61,7 @@ impl SteadyStream<'_> {
 pub fn measure(bench: &Bench, results: &mut Results, subject: Subject<'_>) -> Result<(), BenchError> {
     let pipelines = [subject.pipeline.clone()];
     let _topics = bench.broker.topics(vec![pipelines[0].topic.clone()], PARTITIONS)?;
-    let start_container = || {
-        let container = Tailpost {
-            binary: bench.tailpost.binary.clone(),
-            folder: bench.tailpost.folder.join(bench.unique_name()),
-            brokers: bench.tailpost.brokers.clone(),
-        };
-        container.start(&pipelines)
-    };
-    let mut active = start_container()?;
+    let mut active = bench.start_container(&pipelines)?;
     let mut stream = SteadyStream {
         consumer: bench.broker.consumer(&pipelines[0].topic)?,
         subject,
@@ -84,7 +75,7 @@ pub fn measure(bench: &Bench, results: &mut Results, subject: Subject<'_>) -> Re
     ] {
         let mut seconds = Vec::new();
         for _ in 0..bench.settings.pairs {
-            let standby = start_container()?;
+            let standby = bench.start_container(&pipelines)?;
             stream.longest_silence(START_TIME)?;
             kill_process(active.pid(), signal)
                 .map_err(std::io::Error::from)

@@ -32,8 +32,8 @@ const WARM_UP: Duration = Duration::from_secs(1);
 /// The JVMs compile other code for small requests than for a backlog.
 const MIN_WARM_UP: Duration = Duration::from_secs(60);
 const QUICK_ROUND: Duration = Duration::from_millis(500);
-/// Time allowed for the last events of a round to arrive.
-const TIMEOUT: Duration = Duration::from_secs(30);
+/// Time allowed for the last events of a round to arrive. The release of a held key can delay them for long.
+const TIMEOUT: Duration = Duration::from_secs(90);
 /// Number of samples at the start of a round that do not count, because caches and connections are cold.
 const COLD: usize = 100;
 /// The usual rates.
@@ -59,7 +59,7 @@ impl Rate {
         Duration::from_secs_f64(events as f64 / self.events_per_second as f64)
     }
 
-    fn transactions_in(self, time: Duration) -> u64 {
+    pub fn transactions_in(self, time: Duration) -> u64 {
         time.div_duration_f64(self.time_for(self.events_per_transaction)).ceil() as u64
     }
 }
@@ -201,6 +201,18 @@ fn round(
     rate: Rate,
     commit: Commit<'_>,
 ) -> Result<Quantiles, BenchError> {
+    let mut times = time_events(consumer, next, ticks, rate, commit)?;
+    Ok(quantiles(times.split_off(COLD.min(times.len() - 1))))
+}
+
+/// Like [`round`], but returns the latency of each event in milliseconds.
+pub fn time_events(
+    consumer: &BaseConsumer,
+    next: &mut u64,
+    ticks: u64,
+    rate: Rate,
+    commit: Commit<'_>,
+) -> Result<Vec<f64>, BenchError> {
     let batch = rate.events_per_transaction;
     let (first, count) = (*next, ticks * batch);
     *next += count;
@@ -222,16 +234,12 @@ fn round(
         });
     };
     let arrived = arrived?;
-    let times = arrived
-        .iter()
-        .enumerate()
-        .skip(COLD.min(arrived.len() - 1))
-        .map(|(at, arrived)| {
-            let committed = committed[at / usize::try_from(batch).unwrap_or(1)];
-            // A record can arrive before its COMMIT returns.
-            arrived.saturating_duration_since(committed).as_secs_f64() * 1e3
-        });
-    Ok(quantiles(times.collect()))
+    let times = arrived.iter().enumerate().map(|(at, arrived)| {
+        let committed = committed[at / usize::try_from(batch).unwrap_or(1)];
+        // A record can arrive before its COMMIT returns.
+        arrived.saturating_duration_since(committed).as_secs_f64() * 1e3
+    });
+    Ok(times.collect())
 }
 
 /// Writes the transactions on schedule, and returns the time at which each COMMIT returned.

@@ -95,6 +95,8 @@ fn measure() -> Result<(), BenchError> {
     if !bench.settings.is_warm
         && !bench.settings.wants_only(&[
             "handover",
+            "holds-release",
+            "holds-webhook",
             "queue",
             "feature",
             "busy-key",

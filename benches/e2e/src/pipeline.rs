@@ -83,6 +83,17 @@ impl Tailpost {
         process::run_capped(&mut self.command(&run, &["--once"]), &run.join("log"), cap)
     }
 
+    /// Like [`Self::drain`], but the process must exit with this code.
+    pub fn drain_with_exit_code(&self, pipelines: &[Pipeline], code: i32) -> Result<Usage, BenchError> {
+        let run = self.prepare(pipelines)?;
+        process::run_for_codes(
+            &mut self.command(&run, &["--once"]),
+            &run.join("log"),
+            Duration::MAX,
+            &[code],
+        )
+    }
+
     /// Gives up the rows that were hidden from the log.
     pub fn accept_gap(&self, pipelines: &[Pipeline]) -> Result<Usage, BenchError> {
         // The first run finds the gap, and fails.

@@ -226,10 +226,14 @@ impl Running {
         field(&status, "VmRSS:").unwrap_or_default() * 1024
     }
 
-    /// Asks the process to stop, and waits for its exit.
-    pub fn stop(mut self) -> Result<(), BenchError> {
+    pub fn ask_to_stop(&self) {
         // The process may already have exited, which the status shows.
         let _ = kill_process(self.pid, Signal::TERM);
+    }
+
+    /// Asks the process to stop, and waits for its exit.
+    pub fn stop(mut self) -> Result<(), BenchError> {
+        self.ask_to_stop();
         let status = self.child.wait().tried("wait for a child")?;
         if status.success() {
             return Ok(());

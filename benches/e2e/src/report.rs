@@ -179,6 +179,9 @@ fn print(results: &Results) {
             );
         }
     }
+    for of in &results.start {
+        println!("   {}: {}: {:.3?} s", of.row, of.title, of.seconds);
+    }
     for of in &results.verdicts {
         let word = if of.met { "met" } else { "MISSED" };
         println!("{word}: {}: {}: {}, target {}", of.row, of.what, of.measured, of.target);

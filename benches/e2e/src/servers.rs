@@ -1,7 +1,10 @@
-//! The servers' addresses, as `tools/servers.sh env` prints them, and their programs.
+//! The servers of a run: their addresses, as `tools/servers.sh env` prints them, their programs, and an HTTP target.
 
+use std::io::{BufRead, BufReader, Read, Write};
+use std::net::{TcpListener, TcpStream};
 use std::path::PathBuf;
 use std::process::Command;
+use std::thread;
 
 use rustix::process::Pid;
 
@@ -123,4 +126,34 @@ impl Address {
         } = self;
         format!("{scheme}://{user}:{password}@{host}:{port}/{database}")
     }
+}
+
+/// Starts an HTTP server, and returns its address. It ends with this process. `status_for` gets each request's body.
+pub fn start_http_target(
+    status_for: impl Fn(Vec<u8>) -> &'static str + Clone + Send + 'static,
+) -> Result<String, BenchError> {
+    let listener = TcpListener::bind("127.0.0.1:0").tried("listen")?;
+    let address = listener.local_addr().tried("ask for the port")?.to_string();
+    thread::spawn(move || {
+        for stream in listener.incoming().flatten() {
+            let status_for = status_for.clone();
+            thread::spawn(move || answer_requests(&stream, status_for));
+        }
+    });
+    Ok(address)
+}
+
+fn answer_requests(mut stream: &TcpStream, status_for: impl Fn(Vec<u8>) -> &'static str) -> std::io::Result<()> {
+    let (mut reader, mut line, mut length) = (BufReader::new(stream), String::new(), 0);
+    while reader.read_line(&mut line)? > 0 {
+        if let Some(value) = line.strip_prefix("content-length:") {
+            length = value.trim().parse().unwrap_or(0);
+        } else if line == "\r\n" {
+            let mut body = vec![0; std::mem::take(&mut length)];
+            reader.read_exact(&mut body)?;
+            stream.write_all(format!("HTTP/1.1 {}\r\ncontent-length: 0\r\n\r\n", status_for(body)).as_bytes())?;
+        }
+        line.clear();
+    }
+    Ok(())
 }

@@ -6,7 +6,7 @@ use crate::results::{
 };
 
 /// The rows that `ONLY=targets` selects.
-pub const ROWS: [&str; 17] = [
+pub const ROWS: [&str; 18] = [
     "partitions",
     "peers-zones",
     "peers-replicated",
@@ -19,6 +19,7 @@ pub const ROWS: [&str; 17] = [
     "zones-exactly-once-latency",
     "topics",
     "bad",
+    "holds-backlog",
     "busy-key",
     "encoding-avro",
     "encoding-protobuf",
@@ -72,6 +73,7 @@ fn of_backlog(of: &Comparison) -> Vec<Verdict> {
         }
         "topics-backlog" => vec![cpu(5.0)],
         "busy-key" => vec![rate(of, [1, 0], 0.5), rate(of, [2, 0], 0.25)],
+        "holds-backlog" => vec![rate(of, [1, 0], 0.9)],
         "encoding-avro" => vec![rate(of, [0, 1], 0.8)],
         "encoding-protobuf" => vec![rate(of, [0, 1], 0.6)],
         "memory-one" | "memory-one-1k" => vec![memory(of, &of.sides[0], 48.0)],

@@ -7,13 +7,21 @@ use crate::error::BenchError;
 
 const TIMEOUT: Duration = Duration::from_secs(180);
 
-pub fn wait_until(what: &str, mut is_done: impl FnMut() -> Result<bool, BenchError>) -> Result<(), BenchError> {
+pub fn wait_until(what: &str, is_done: impl FnMut() -> Result<bool, BenchError>) -> Result<(), BenchError> {
+    wait_until_within(what, TIMEOUT, is_done)
+}
+
+pub fn wait_until_within(
+    what: &str,
+    timeout: Duration,
+    mut is_done: impl FnMut() -> Result<bool, BenchError>,
+) -> Result<(), BenchError> {
     let since = Instant::now();
     while !is_done()? {
-        if since.elapsed() > TIMEOUT {
+        if since.elapsed() > timeout {
             return Err(BenchError::Late {
                 what: what.to_owned(),
-                seconds: TIMEOUT.as_secs(),
+                seconds: timeout.as_secs(),
             });
         }
         sleep(Duration::from_millis(100));

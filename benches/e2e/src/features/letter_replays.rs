@@ -1,19 +1,15 @@
 //! Replays dead letters to each sink and from each store, 20 ms away, beside the pipeline's time for the same events.
 
-use std::io::{BufRead, BufReader, Read, Write};
-use std::net::{TcpListener, TcpStream};
-use std::thread;
-
 use super::subject::{ORDER, REFUSING, SQLITE, Subject, TO_A_FILE, database, insert, outbox};
 use super::{FeatureRow, ROUND_TRIP};
 use crate::bench::Bench;
-use crate::error::{BenchError, Tried};
+use crate::error::BenchError;
 use crate::mysql::Mysql;
 use crate::pipeline::{Delivery, kafka_sink};
 use crate::postgres::Postgres;
 use crate::proxy::Proxy;
 use crate::queues::{QueueServer, wait_for};
-use crate::servers::{OwnServer, variable};
+use crate::servers::{OwnServer, start_http_target, variable};
 use crate::shapes::Cluster;
 
 const LETTERS: u64 = 10_000;
@@ -71,7 +67,7 @@ pub fn measure(bench: &Bench, server: &Postgres, mysql: &Mysql, row: &mut Featur
     }
 
     compare("from SQLite to a file", ["orders"; 2], TO_A_FILE, SQLITE)?;
-    let proxy = far(&start_http_target()?)?;
+    let proxy = far(&start_http_target(|_| "200 OK")?)?;
     let http = format!(
         "{{type: http, config: {{id: http, url: 'http://{}/in'}}}}",
         proxy.address
@@ -92,32 +88,6 @@ pub fn measure(bench: &Bench, server: &Postgres, mysql: &Mysql, row: &mut Featur
                 store,
             )?;
         }
-    }
-    Ok(())
-}
-
-/// Starts a server that accepts every request, and returns its address. It ends with this process.
-fn start_http_target() -> Result<String, BenchError> {
-    let listener = TcpListener::bind("127.0.0.1:0").tried("listen")?;
-    let address = listener.local_addr().tried("ask for the port")?.to_string();
-    thread::spawn(move || {
-        for stream in listener.incoming().flatten() {
-            thread::spawn(move || answer_requests(&stream));
-        }
-    });
-    Ok(address)
-}
-
-fn answer_requests(mut stream: &TcpStream) -> std::io::Result<()> {
-    let (mut reader, mut line, mut length) = (BufReader::new(stream), String::new(), 0);
-    while reader.read_line(&mut line)? > 0 {
-        if let Some(value) = line.strip_prefix("content-length:") {
-            length = value.trim().parse().unwrap_or(0);
-        } else if line == "\r\n" {
-            reader.read_exact(&mut vec![0; std::mem::take(&mut length)])?;
-            stream.write_all(b"HTTP/1.1 200 OK\r\ncontent-length: 0\r\n\r\n")?;
-        }
-        line.clear();
     }
     Ok(())
 }

@@ -26,13 +26,17 @@ pub struct Kind {
 }
 
 /// The limit is low, because events above Kafka's default limit would be four fifths of the backlog's bytes.
+pub const LOW_SIZE_LIMIT: &[(&str, &str)] = &[("max.message.bytes", "65536")];
+/// These 100 KB of hashes are still above the limit when they are compressed.
+pub const LARGE_TEXT_SQL: &str =
+    "(SELECT string_agg(encode(sha256(int4send(i)), 'base64'), '') FROM generate_series(1, 2273) i)";
+
 const TOO_LARGE: Kind = Kind {
     row: "bad-large-plain",
     title: "too large",
     cell: |cells| &mut cells.pad,
-    // These 100 KB of hashes are still above the limit when they are compressed.
-    value: "(SELECT string_agg(encode(sha256(int4send(i)), 'base64'), '') FROM generate_series(1, 2273) i)",
-    topic_settings: &[("max.message.bytes", "65536")],
+    value: LARGE_TEXT_SQL,
+    topic_settings: LOW_SIZE_LIMIT,
     sink_keys: "",
 };
 

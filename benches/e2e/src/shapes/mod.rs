@@ -1,4 +1,4 @@
-//! The shapes of real installations: a network, many topics, replicas, bad events, a busy key, an encoding, a backfill.
+//! The shapes of real installations: a network, many topics, replicas, bad events, holds, a busy key, an encoding, a backfill.
 //!
 //! A shape can be hundreds of times slower than its baseline. So each drain has a time cap, and sides are compared by
 //! the rates that they reach. A group fills its backlog and creates its topics once, for all its runs.
@@ -9,6 +9,7 @@ mod busy_key;
 mod cluster;
 mod drain;
 pub mod encoding;
+mod holds;
 mod memory;
 mod network;
 mod outbox;
@@ -39,6 +40,9 @@ pub fn measure(bench: &Bench, report: &mut Report, postgres: &Postgres, mysql: &
     drop(peers);
     for kind in bad_events::KINDS.iter().filter(|kind| bench.settings.wants(kind.row)) {
         report.group(|results| bad_events::measure(bench, results, postgres, kind))?;
+    }
+    for (row, measure) in holds::ROWS.iter().filter(|(row, _)| bench.settings.wants(row)) {
+        report.group(|results| measure(bench, results, postgres, row))?;
     }
     if bench.settings.wants(busy_key::ROW) {
         report.group(|results| busy_key::measure(bench, results, postgres))?;
