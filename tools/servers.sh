@@ -35,7 +35,7 @@
 #   REDIS_OLD=1                                 a server from before 6.2, without TLS
 #   REDIS_OPTS="--cluster-enabled yes"          more server options      REDIS_SENTINEL_OF=6379   a sentinel for that port's server
 #   PG15_PORT  MYSQL_PORT  KAFKA_PORT  KAFKA_SSL_PORT  KAFKA_SASL_SSL_PORT  KAFKA_SASL_PORT   fixed ports instead of free ones
-#   KAFKA_VERSION  KAFKA_HEAP (grows from 64m to 1g)  KAFKA_JIT=c1 (full for benchmarks)
+#   KAFKA_VERSION  KAFKA_HEAP=256m  KAFKA_JIT=c1 (full for benchmarks)
 #   TAILPOST_SERVERS   the servers' folder (${TMPDIR:-/tmp}/tailpost-servers-UID)
 #   TAILPOST_CACHE     fetched programs (${XDG_CACHE_HOME:-~/.cache}/tailpost)
 #   TAILPOST_DEBIAN_MIRROR   the mirror for servers that only Debian has: see servers/unpack.sh

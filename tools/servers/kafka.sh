@@ -67,7 +67,7 @@ kafka_run() {
   local jvm=(-XX:TieredStopAtLevel=1) until
   # Benchmarks use the collector of Kafka's own start script. The serial one pauses for 100 ms, which would be the p99.
   [ "${KAFKA_JIT:-c1}" != full ] || jvm=(-XX:-UseSerialGC -XX:+UseG1GC -XX:MaxGCPauseMillis=20)
-  run_in=$dir/data become setsid "${java[@]}" "$@" -Xms"${KAFKA_HEAP:-64m}" -Xmx"${KAFKA_HEAP:-1g}" -XX:+ExitOnOutOfMemoryError \
+  run_in=$dir/data become setsid "${java[@]}" "$@" -Xms"${KAFKA_HEAP:-64m}" -Xmx"${KAFKA_HEAP:-256m}" -XX:+ExitOnOutOfMemoryError \
     "${jvm[@]}" kafka.Kafka "$dir/server.properties" >"$dir/log" 2>&1 </dev/null 7>&- 9>&- &
   child=$! # the broker's own pid: there is no shell in between
   echo $child >"$dir/pid"
