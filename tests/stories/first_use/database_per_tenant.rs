@@ -155,6 +155,8 @@ fn thirty_tenants_are_added_repaired_and_removed_without_loss_while_the_others_d
     );
 
     assert_eq!(run, "tailpost run tenants/ --watch");
+    // Thirty starts of a development build can keep the shared broker from answering in time. The save is then repeated.
+    saas.relay.expect_error("no answer within");
     saas.relay.start_with(&["--watch"]);
     let mut reader = kafka.reader(std::slice::from_ref(&topic));
     let mut expect_all_to_arrive = |saas: &mut Saas, writers: &[String], except: &[&str]| {

@@ -28,10 +28,12 @@ impl Drop for StopOnDrop<'_> {
     }
 }
 
-fn write_events(door: &Door, topic: &str, written: &AtomicU64, stop: &AtomicBool) {
+/// `may_write` gets the number of the next event.
+fn write_events(door: &Door, topic: &str, written: &AtomicU64, may_write: impl Fn(u64) -> bool, stop: &AtomicBool) {
     let mut app = door.open().unwrap();
     while !stop.load(Ordering::SeqCst) {
         let number = written.load(Ordering::SeqCst);
+        eventually(DEADLINE, "the poller keeps up", || may_write(number));
         let key = number % KEYS;
         app.run(&format!(
             "INSERT INTO outbox (topic, message_key, payload) VALUES ('{topic}', 'k{key}', '{{\"n\":{number}}}')"
@@ -43,7 +45,7 @@ fn write_events(door: &Door, topic: &str, written: &AtomicU64, stop: &AtomicBool
 }
 
 /// An ordinary poller with librdkafka's default partitioner. It ends as if it was killed between a send and its UPDATE.
-fn poll(door: &Door, brokers: &str, topic: &str, stop: &AtomicBool) {
+fn poll(door: &Door, brokers: &str, topic: &str, polled: &AtomicU64, stop: &AtomicBool) {
     let producer: BaseProducer = ClientConfig::new().set("bootstrap.servers", brokers).create().unwrap();
     let mut app = door.open().unwrap();
     let join = if door.db == Db::Postgres {
@@ -63,6 +65,7 @@ fn poll(door: &Door, brokers: &str, topic: &str, stop: &AtomicBool) {
             ids.push(id);
         }
         producer.flush(DEADLINE).unwrap();
+        polled.fetch_add(ids.len() as u64 - 1, Ordering::SeqCst);
         if stop.load(Ordering::SeqCst) {
             return;
         }
@@ -107,10 +110,13 @@ fn following_the_poller_guide_loses_no_event_and_keeps_key_value_and_partition(d
     let run_in_shell = |script: &str| user.run_in_shell(&format!("{export}\n{script}"));
     let (written, [stop_load, stop_poller, stop_again]) = (AtomicU64::new(0), [false; 3].map(AtomicBool::new));
     let (mut reader, mut at_switch) = (user.bed.reader(&["events"]), 0);
+    // On a busy machine, the poller could fall behind by more than the rehearsal waits for its records.
+    let polled = AtomicU64::new(0);
+    let may_write = |number| number < polled.load(Ordering::SeqCst) + 50 || stop_poller.load(Ordering::SeqCst);
     thread::scope(|scope| {
-        let load = scope.spawn(|| write_events(door, topic, &written, &stop_load));
+        let load = scope.spawn(|| write_events(door, topic, &written, may_write, &stop_load));
         let _stop_load = StopOnDrop(&stop_load);
-        let poller = scope.spawn(|| poll(door, brokers, topic, &stop_poller));
+        let poller = scope.spawn(|| poll(door, brokers, topic, &polled, &stop_poller));
         let stop_poller = StopOnDrop(&stop_poller);
         reader.until("the poller has sent each key", |records| {
             records.len() as u64 > 3 * KEYS
@@ -149,7 +155,7 @@ fn following_the_poller_guide_loses_no_event_and_keeps_key_value_and_partition(d
 
         // The way back.
         relay.stop();
-        let poller = scope.spawn(|| poll(door, brokers, topic, &stop_again));
+        let poller = scope.spawn(|| poll(door, brokers, topic, &polled, &stop_again));
         let _stop_again = StopOnDrop(&stop_again);
         let removed = relay.command(&["remove"], &["--yes", "--force"]);
         assert_eq!(removed.code, 0, "{removed:?}");
