@@ -274,7 +274,7 @@ fn a_halted_pipeline_does_not_stop_another_in_the_same_process() {
         .edit("[outbox]", "[second]")
         .edit("topic: '<topic>'", "topic: '<name>.${event_type}'");
     let file = relay.pipeline_file().with_file_name("second.yaml");
-    fs::write(&file, bed.fill(&second)).unwrap();
+    fs::write(&file, bed.fill(&second) + "  errors: {unroutable: halt}\n").unwrap();
     relay.start_with(&[file.to_str().unwrap()]);
     relay.wait_ready();
     let name = format!("{}-second", bed.name);

@@ -215,7 +215,7 @@ fn an_optional_sink_retries_an_initial_401_and_sighup_restarts_it_after_a_halt()
     let file = target.pipeline(", required: false, halt_on: [401, 404]");
     let mut relay = bed.relay(&file.edit("sinks: [", "sinks: [{type: stdout, config: {id: out}}, "));
     let count = |relay: &Relay, name: &str| relay.status()["pipelines"][0]["sinks"][1][name].take();
-    relay.expect_error("the sink failed permanently");
+    relay.expect_error("the sink has failed");
     relay.start_ready();
     bed.app().emit(&Event::of("1"));
     relay.wait_alert("denied");
@@ -225,7 +225,8 @@ fn an_optional_sink_retries_an_initial_401_and_sighup_restarts_it_after_a_halt()
     relay.wait_alert("failed");
     relay.signal(Signal::HUP);
     relay.wait_log("starting a pipeline");
+    target.behave(|_, _| Answer::Status(200));
     bed.app().emit(&Event::of("3"));
-    eventually(DEADLINE, "the third event", || count(&relay, "published") == 2);
-    assert_eq!(count(&relay, "lost"), 1);
+    eventually(DEADLINE, "the other events", || count(&relay, "published") == 3);
+    assert_eq!(count(&relay, "lost"), 0);
 }

@@ -316,16 +316,111 @@ fn an_event_that_one_sink_refuses_holds_its_key_only_there() {
     assert_topic_has_each_once(&bed, 3);
 }
 
+#[test]
+fn a_sink_with_a_full_hold_stops_only_itself_and_can_still_give_the_event_up() {
+    let bed = Bed::new(Db::Postgres);
+    let target = Target::new(|request, _| Answer::Status(if request.text() == "1" { 422 } else { 200 }));
+    let mut relay = relay(&bed, &target, ["", "", ""], SMALL_WINDOW);
+    relay.expect_error("holds its key");
+    let of_key = |number: u32| Event::of(number.to_string()).key("k").id(number.to_string());
+    for first in (1..=1400).step_by(100) {
+        (bed.app().emit_all(&Vec::from_iter((first..first + 100).map(of_key)))).expect("commit");
+        wait_published(&relay, "topic", u64::from(first) + 99);
+    }
+    eventually(DEADLINE, "a full hold", || {
+        relay.metric("tailpost_held_events", &[]) >= 1000.0
+    });
+    relay.stop();
+    relay.expect_error("not every event was delivered");
+    relay.start_with(&["--once"]);
+    assert_eq!(relay.wait_exit(DEADLINE), 1);
+
+    relay.start();
+    eventually(DEADLINE, "a full hold", || {
+        relay.metric("tailpost_held_events", &[]) >= 1000.0
+    });
+    let ended = tailpost([
+        "give-up",
+        &bed.name,
+        "1",
+        "--yes",
+        "--sink",
+        "target",
+        "--http",
+        &relay.http(),
+    ]);
+    assert_eq!(ended.code, 0, "{ended:?}");
+    wait_published(&relay, "target", 1399);
+    relay.stop();
+    assert!(
+        bodies(&target)
+            .into_iter()
+            .filter(|body| body != "1")
+            .eq(texts(2..=1400))
+    );
+    assert_topic_has_each_once(&bed, 1400);
+}
+
+#[test]
+fn an_optional_sink_that_is_down_after_a_backfill_loses_no_event_of_the_log() {
+    let bed = marked_rows::bed(Db::Postgres);
+    let insert = |first: u32, last: u32| {
+        let rows = format!("SELECT n, n % 10, n FROM generate_series({first}, {last}) n");
+        bed.app()
+            .run(&format!("INSERT INTO events (id, aggregate_id, payload) {rows}"));
+    };
+    insert(1, 5);
+    let (down, answer, accepted) = target_with_outage(503);
+    let sink = webhook("down", &down).edit("retry:", "required: false, retry:");
+    let pipeline = kept_rows::pipeline(&bed, "{backfill: true}", SMALL_WINDOW.trim());
+    let mut relay = bed.relay(&pipeline.edit("sinks: [", &format!("sinks: [{sink}")));
+    relay.start_ready();
+    wait_published(&relay, "k1", 5);
+    let mut last = 5;
+    eventually(DEADLINE, "the webhook is set aside", || {
+        insert(last + 1, last + 100);
+        last += 100;
+        wait_published(&relay, "k1", last.into());
+        relay.count_log("the sink is behind") > 0
+    });
+    answer.store(0, Ordering::Release);
+    wait_for_all_in_order(&accepted, last);
+}
+
+#[test]
+fn rows_that_have_waited_for_a_sink_are_marked_when_it_is_removed_from_the_file() {
+    let bed = marked_rows::bed(Db::Postgres);
+    let (down, ..) = target_with_outage(503);
+    let pipeline = kept_rows::pipeline(&bed, "", marked_rows::MARKS);
+    let mut relay = bed.relay(&pipeline.edit("sinks: [", &format!("sinks: [{}", webhook("down", &down))));
+    relay.start_ready();
+    (bed.app()).run("INSERT INTO events (id, aggregate_id, payload) VALUES ('a', 'a', '1'), ('b', 'b', '2')");
+    wait_published(&relay, "k1", 2);
+    relay.stop();
+    relay.rewrite(&bed.fill(&pipeline));
+    relay.run_once();
+    assert_eq!(marked_rows::count_with(&bed, "SENT"), 2);
+    assert_topic_has_each_once(&bed, 2);
+}
+
+/// An entry for the start of a list of sinks.
+fn webhook(id: &str, target: &Target) -> String {
+    let url = target.url();
+    format!("{{type: http, config: {{id: {id}, url: '{url}', retry: {{base_delay: 10ms, max_delay: 50ms}}}}}}, ")
+}
+
 over_each!(a_row_is_marked_once_the_last_sink_has_it_unless_an_earlier_one_refused_it: postgres, #[ignore] mysql);
 fn a_row_is_marked_once_the_last_sink_has_it_unless_an_earlier_one_refused_it(db: Db) {
+    assert_marks_after_catching_up(db, "errors: {rejected: skip}", "NEW");
+    assert_marks_after_catching_up(db, "dead_letter: {type: sqlite, config: {path: dead.sqlite}}", "DEAD");
+}
+
+fn assert_marks_after_catching_up(db: Db, policy: &str, status_of_refused: &str) {
     let bed = marked_rows::bed(db);
     let (down, answer, accepted) = target_with_outage(503);
     let picky = Target::new(|request, _| Answer::Status(if request.text().contains('2') { 422 } else { 200 }));
-    let sinks = [("down", &down), ("picky", &picky)].map(|(id, target)| {
-        let url = target.url();
-        format!("{{type: http, config: {{id: {id}, url: '{url}', retry: {{base_delay: 10ms, max_delay: 50ms}}}}}}, ")
-    });
-    let more = format!("{}\n  errors: {{rejected: skip}}", marked_rows::MARKS);
+    let sinks = [webhook("down", &down), webhook("picky", &picky)];
+    let more = format!("{}\n  {policy}", marked_rows::MARKS);
     let pipeline = kept_rows::pipeline(&bed, "", &more).edit("sinks: [", &format!("sinks: [{}", sinks.concat()));
     let mut relay = bed.relay(&pipeline);
     relay.start_ready();
@@ -340,7 +435,10 @@ fn a_row_is_marked_once_the_last_sink_has_it_unless_an_earlier_one_refused_it(db
     assert_eq!(picky.requests().len(), 3);
     assert_eq!(marked_rows::count_with(&bed, "SENT"), 2);
     assert_eq!(
-        kept_rows::count(&mut bed.app(), "events WHERE id = 'b' AND status = 'NEW'"),
+        kept_rows::count(
+            &mut bed.app(),
+            &format!("events WHERE id = 'b' AND status = '{status_of_refused}'")
+        ),
         1
     );
 }

@@ -94,6 +94,10 @@ impl HoldState {
         lock(&self.hold).is_some()
     }
 
+    pub fn event_count(&self) -> u64 {
+        lock(&self.hold).as_ref().map_or(0, |hold| hold.events)
+    }
+
     /// Returns the hold that it replaces.
     pub fn replace(&self, hold: Option<Hold>) -> Option<Hold> {
         std::mem::replace(&mut lock(&self.hold), hold)

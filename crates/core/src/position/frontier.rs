@@ -33,10 +33,22 @@ pub struct Frontier {
     /// Names the first held event and its fault, for `tailpost check`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cause: Option<String>,
-    /// The first and the last index of each run of events that the sink may have settled without an acknowledgement. Only a
-    /// pipeline that marks or deletes rows lists them.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    /// `None` unless rows are marked or deleted once this sink and another one have their events.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rows: Option<RowEvidence>,
+}
+
+/// Says which events of a frontier its sink has acknowledged.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RowEvidence {
+    /// The number of sinks that had to sign a row.
+    pub signatures: usize,
+    /// A checksum of the filters, if they may have dropped one of the events. Such events are not listed.
+    pub filters: Option<u32>,
+    /// The first and the last index of each run of events that the sink may have settled without an acknowledgement.
     pub unacknowledged: Vec<(u64, u64)>,
+    /// The indexes of those events that are known to have a dead letter.
+    pub dead_lettered: Vec<u64>,
 }
 
 /// A summary of consecutive events of the log.
@@ -167,7 +179,7 @@ impl TryFrom<String> for HeldEvents {
 mod tests {
     use super::*;
 
-    const STORED: &str = r#"{"tally":{"events":3,"digest":18446744073709551615,"newest_us":5,"log_bytes":7},"held":"AAAAAQAAAAIAAAADAAAABA==","unacknowledged":[[0,2]]}"#;
+    const STORED: &str = r#"{"tally":{"events":3,"digest":18446744073709551615,"newest_us":5,"log_bytes":7},"held":"AAAAAQAAAAIAAAADAAAABA==","rows":{"signatures":2,"filters":null,"unacknowledged":[[0,2]],"dead_lettered":[1]}}"#;
 
     #[test]
     fn a_stored_frontier_opens_and_a_cut_list_is_refused() {

@@ -32,7 +32,7 @@ pub use compared::{
     SkippedRows,
 };
 pub use first_run::{FirstRun, OutboxHistory, RetentionWindow, SampledRow};
-pub use frontier::{Frontier, Frontiers, HeldEvent, HeldEvents, MAX_HOLD_AGE, Tally};
+pub use frontier::{Frontier, Frontiers, HeldEvent, HeldEvents, MAX_HOLD_AGE, RowEvidence, Tally};
 pub use horizon::{HighestKeys, Horizon, Horizons, RefilledOutbox, RowsBeforeGap};
 pub use id_counters::{IdCounter, IdCounters, IdGeneration};
 pub use landmark::Landmark;

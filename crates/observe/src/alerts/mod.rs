@@ -266,7 +266,7 @@ fn raise_fault_alerts(p: &PipelineReport, now: u64, t: &AlertThresholds, mut ale
         alert(
             AlertKind::Failed,
             diagnosis!(
-                "sink `{}` has a fault that needs a repair, and then `tailpost reload`: {reason}",
+                "sink `{}` has a fault that lasts until `tailpost reload`, unless the sink recovers by itself: {reason}",
                 sink.id
             ),
         );

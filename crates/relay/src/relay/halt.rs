@@ -3,7 +3,7 @@
 
 use tailpost_core::acks::{DeliveryFailure, Seq};
 use tailpost_core::delivery::DeliveryError;
-use tailpost_core::report::{Diagnosis, Failure};
+use tailpost_core::report::{Diagnosis, Failure, diagnosis};
 use tailpost_processors::{DeadLetterError, ProcessError};
 use tailpost_schema_registry::RegistryError;
 use tailpost_sink::Sink;
@@ -53,9 +53,13 @@ impl<S: Sink> Relay<S> {
     /// During a halt, the watermark may never reach the end of its batch. So this marks a boundary at the watermark.
     /// Returns false if none is needed.
     pub(super) fn add_resume_point_at_watermark_if_halting(&mut self) -> bool {
+        (self.policy.halted.is_some() || self.failures.has_permanent_failure()) && self.add_resume_point_at_watermark()
+    }
+
+    /// Returns false if the watermark has passed no record since the last boundary.
+    pub(super) fn add_resume_point_at_watermark(&mut self) -> bool {
         let low = self.window.first_unfinished_seq();
-        if (self.policy.halted.is_some() || self.failures.has_permanent_failure())
-            && self.transaction.is_none()
+        if self.transaction.is_none()
             && low > self.window.first_seq_after_resume_point()
             && let Some((mut position, intake)) = self.sent.position_after(Seq(low.0 - 1))
         {
@@ -78,7 +82,6 @@ pub enum HaltError {
     #[error("event at {at}: {error}; policy errors.rejected: halt")]
     Rejected { at: String, error: DeliveryError },
     #[error("{}; the pipeline halts instead of holding the event's key, because {obstacle}", cause.cause())]
-    #[remedy("after the repair, run `tailpost reload` or start the pipeline again")]
     NotHeld {
         at: String,
         cause: Diagnosis,
@@ -88,7 +91,7 @@ pub enum HaltError {
         "events wait in the log because of a hold or a sink that is behind, and the pipeline file now selects other events, \
          gives other keys or renames the sink. Later events would be sent again, which `exactly_once` forbids"
     )]
-    #[remedy("undo that change until no event waits")]
+    #[remedy("undo that change until no event waits. If a sink is gone for good, first deploy the file without it")]
     ChangedDuringHold,
     #[error("{error}; it cannot be dead-lettered: {reason}")]
     ProcessWithoutDeadLetter {
@@ -122,10 +125,20 @@ impl HaltError {
         }
     }
 
-    /// Whether the sink has refused more events than it can hold. That can be a fault of its whole target.
-    pub(crate) fn is_limit_of_held_events(&self) -> bool {
+    /// `None` unless the sink has refused more events than it can hold. That can be a fault of its whole target, so it stops no
+    /// other sink.
+    pub(crate) fn describe_limit_of_held_events(&self) -> Option<Diagnosis> {
         use HoldObstacle::{TooManyEvents, TooMuchMemory};
-        matches!(self, Self::NotHeld { obstacle, .. } if matches!(obstacle, TooManyEvents | TooMuchMemory))
+        match self {
+            Self::NotHeld {
+                cause,
+                obstacle: obstacle @ (TooManyEvents | TooMuchMemory),
+                ..
+            } => Some(diagnosis!(
+                "{cause}; the sink takes no further events, because {obstacle}"
+            )),
+            _ => None,
+        }
     }
 
     /// Whether the cause is the schema registry or a change of the pipeline file, and not the event.

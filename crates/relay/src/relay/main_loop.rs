@@ -75,6 +75,7 @@ impl<S: Sink> Relay<S> {
                 around.source_ended = true;
                 continue;
             }
+            around.source_ended |= self.holds.is_full() && (stop.is_cancelled() || around.batches.is_closed());
             let paused = *self.operator.pauses.borrow_and_update();
             if !paused {
                 self.operator.resume();
@@ -108,6 +109,14 @@ impl<S: Sink> Relay<S> {
                 break end;
             }
         };
+        // A slow sink among several is often ended inside a batch, and must not begin that batch again each time.
+        if matches!(end, RelayEnd::Drained | RelayEnd::Abandoned)
+            && !self.settings.is_only_sink
+            && !self.failures.has_any_failure()
+            && self.add_resume_point_at_watermark()
+        {
+            self.advance_and_publish_acked_position(acked);
+        }
         self.finish(end).await
     }
 
@@ -164,9 +173,10 @@ impl<S: Sink> Relay<S> {
         let drain_until = around.drain_until;
         let decide_at = self.failures.decision_deadline();
         let is_halted = self.policy.halted.is_some();
-        let wants_batch = !self.intake.has_batch() && !is_halted && !around.source_ended;
+        let is_between_batches = !self.intake.has_batch() && !is_halted && !around.source_ended;
+        let wants_batch = is_between_batches && !self.holds.is_full();
         // A look is only skipped inside a batch, and the end of that batch wakes the loop.
-        let look_at = self.holds.next_look().filter(|_| wants_batch);
+        let look_at = self.holds.next_look().filter(|_| is_between_batches);
         let needs_schema = !is_halted && self.processing.needs_schema();
         tokio::select! {
             biased; // handle acknowledgements first, because they make room for the next batch

@@ -71,7 +71,7 @@ impl<S: Sink> Relay<S> {
     }
 
     /// Moves the watermark past the settled events and publishes the position that it reached.
-    fn advance_and_publish_acked_position(&mut self, acked: &watch::Sender<Option<Checkpoint>>) {
+    pub(super) fn advance_and_publish_acked_position(&mut self, acked: &watch::Sender<Option<Checkpoint>>) {
         let progress = self.gates.advance_watermark(&mut self.window);
         if let (false, Some(last)) = (
             self.settings.resumes_at_own_boundary,

@@ -109,9 +109,8 @@ impl<S: Sink> Relay<S> {
                     self.listeners
                         .notify_listeners(&RelayUpdate::Filtered { at, commit_time_us });
                 }
-                if !self.processing.chain.take_was_dropped_for_missing_column() {
-                    self.gates.settle_receipt_of_dropped_event(reason);
-                }
+                let lacks_column = self.processing.chain.take_was_dropped_for_missing_column();
+                self.gates.settle_receipt_of_dropped_event(reason, lacks_column);
             }
             Err(error) => self.apply_policy_to_process_error(error, commit_time_us),
         }

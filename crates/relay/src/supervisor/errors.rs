@@ -66,7 +66,12 @@ impl PipelineError {
                 text
             }
         });
-        self.diagnosis().with_remedies(hint).with_remedies(remedy)
+        let last_step = "afterwards, start the pipeline again, or run `tailpost reload` if its process still runs";
+        let last_step = remedy.is_some().then_some(last_step.to_owned());
+        self.diagnosis()
+            .with_remedies(hint)
+            .with_remedies(remedy)
+            .with_remedies(last_step)
     }
 
     /// Whether a later start may work once a server, a right or a setting is mended. False for a gap, an event, a foreign

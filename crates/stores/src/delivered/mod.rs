@@ -229,11 +229,12 @@ impl DeliveryNotes {
         self.signatures > 1
     }
 
-    /// Signs for a sink that has acknowledged or filtered the rows' events in an earlier session. One sink must still meet an
-    /// event in this session, because only its processors know whether the event is filtered.
-    pub fn sign_rows_of_earlier_session(&self, rows: impl Iterator<Item = Arc<DeliveryReceipt>>) {
-        let rows = rows.filter(|receipt| receipt.left_out.fetch_add(1, Ordering::Relaxed) + 1 < self.signatures);
-        self.settle_rows_for_one_sink(rows.map(|receipt| (receipt, RowOutcome::Acknowledged)));
+    /// Takes the outcomes that one sink has had in an earlier session. A filtered event counts as acknowledged there. So one sink
+    /// must still meet the event in this session, because only its processors know whether the event is filtered.
+    pub fn settle_rows_of_earlier_session(&self, rows: impl Iterator<Item = (Arc<DeliveryReceipt>, RowOutcome)>) {
+        let is_not_last =
+            |receipt: &DeliveryReceipt| receipt.left_out.fetch_add(1, Ordering::Relaxed) + 1 < self.signatures;
+        self.settle_rows_for_one_sink(rows.filter(|(receipt, _)| is_not_last(receipt)));
     }
 
     fn is_signature(&self, outcome: &RowOutcome) -> bool {

@@ -88,8 +88,9 @@ impl Gates {
     }
 
     /// Called when a processor drops the current event.
-    pub(super) fn settle_receipt_of_dropped_event(&mut self, reason: SkipReason) {
+    pub(super) fn settle_receipt_of_dropped_event(&mut self, reason: SkipReason, lacks_column: bool) {
         match (&mut self.receipts, reason) {
+            (Some(receipts), _) if lacks_column => receipts.keep_current_row(),
             (Some(receipts), SkipReason::Filtered) => receipts.settle_as_filtered(),
             (Some(receipts), _) => receipts.settle_as_skipped(),
             (None, _) => {}

@@ -58,7 +58,7 @@ impl Signer {
         if had_one {
             row.outcome = instead;
             if self.bit != 0 {
-                self.reporter.report_unacknowledged(row.ordinal);
+                self.reporter.report_unacknowledged(row.ordinal, &row.outcome);
             }
         }
         had_one
@@ -96,11 +96,24 @@ impl ReceiptGate {
     /// Another sink may get these rows' events only now, and its signature is not enough.
     pub(super) fn sign_left_out_rows(&self, rows: impl Iterator<Item = (u64, Arc<DeliveryReceipt>)>) {
         let signer = &self.signer;
-        let acknowledged = rows.filter(|(ordinal, receipt)| {
-            signer.bit != 0 && !signer.has_answered(receipt) && signer.reporter.was_acknowledged(*ordinal)
-        });
-        let receipts = acknowledged.map(|(_, receipt)| receipt);
-        (signer.notes).sign_rows_of_earlier_session(receipts.inspect(|receipt| signer.note_answer(receipt)));
+        let may_sign_last = signer.reporter.completes_earlier_rows();
+        let unanswered =
+            rows.filter(|(_, receipt)| (signer.bit != 0 || may_sign_last) && !signer.has_answered(receipt));
+        let known =
+            unanswered.filter_map(|(ordinal, receipt)| Some((receipt, signer.reporter.earlier_outcome(ordinal)?)));
+        let known = known.inspect(|(receipt, _)| signer.note_answer(receipt));
+        if may_sign_last {
+            signer.notes.settle_rows_for_one_sink(known);
+        } else {
+            signer.notes.settle_rows_of_earlier_session(known);
+        }
+    }
+
+    /// The current event's row gets no answer, and so stays.
+    pub(super) fn keep_current_row(&mut self) {
+        if let Some(mut row) = self.current.take() {
+            self.signer.withdraw_acknowledgement(&mut row, RowOutcome::Skipped);
+        }
     }
 
     pub(super) fn take_receipt(&mut self, seq: Option<Seq>) -> Option<Arc<DeliveryReceipt>> {
@@ -150,6 +163,9 @@ impl ReceiptGate {
 
     pub(super) fn settle_as_filtered(&mut self) {
         if let Some(row) = self.current.take() {
+            if self.signer.bit != 0 {
+                self.signer.reporter.report_filtered_event();
+            }
             self.signer.note_answer(&row.receipt);
             self.signer.notes.confirm_filtered_row_for_one_sink(row.receipt);
         }

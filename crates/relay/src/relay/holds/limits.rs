@@ -2,7 +2,9 @@
 
 pub(crate) use tailpost_core::position::MAX_HOLD_AGE as MAX_AGE;
 
-pub(super) const MAX_EVENTS: usize = 1000;
+pub(crate) const MAX_EVENTS: usize = 1000;
+/// A relay that waits at that limit must still hold events of its last batch, and of its records in flight.
+pub(super) const MAX_EVENTS_WHEN_FULL: usize = 5 * MAX_EVENTS;
 /// Only the first event of each key is in memory.
 pub(super) const MAX_KEPT_BYTES: usize = 64 << 20;
 pub(crate) const MAX_LOG_BYTES: u64 = 1 << 30;

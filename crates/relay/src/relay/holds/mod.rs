@@ -56,6 +56,8 @@ pub(crate) struct Holds {
     pub(super) policies: HoldPolicies,
     /// Whether a given-up event goes into a file that the pipeline file does not name.
     pub(super) gives_up_into_local_file: bool,
+    /// Whether the relay stops taking batches at the limit of events. Otherwise it halts there.
+    waits_when_full: bool,
     /// `None` if the sink holds no refused record, or has its own limit.
     max_attempts: Option<u32>,
     /// The sink's id; `None` if the pipeline has only one sink.
@@ -96,6 +98,7 @@ impl Holds {
             policies: pipeline.holds,
             gives_up_into_local_file: with_store_for_held_events(pipeline)
                 .is_some_and(|storing| uses_given_up_events_store(&storing)),
+            waits_when_full: !reporter.is_only_sink() && !pipeline.sink.is_exactly_once(),
             max_attempts: (pipeline.holds.rejected && tries_for_ever).then_some(ATTEMPTS_BEFORE_HOLD),
             shown_sink: (!reporter.is_only_sink()).then(|| pipeline.sink.id().to_owned()),
             order: HeldOrder::of_sink(pipeline.sink.ordering()),
@@ -112,6 +115,11 @@ impl Holds {
     #[inline]
     pub(super) fn has_events(&self) -> bool {
         self.ledger.event_count() > 0
+    }
+
+    /// Whether the relay must take no further batch. Its sink then falls behind the others, and its retries go on.
+    pub(super) fn is_full(&self) -> bool {
+        self.waits_when_full && !self.keys.is_empty() && self.ledger.event_count() >= limits::MAX_EVENTS
     }
 
     /// Makes the sink give a failing record back after a few attempts, if its event can be held.
@@ -148,11 +156,16 @@ impl Holds {
 
     /// Returns when the event was first held, in seconds since 1970.
     fn keep_in_log(&mut self, mark: &EventMark, at: &EventPosition, key: HoldKey<'_>) -> Result<u32, HoldObstacle> {
+        let max_events = if self.waits_when_full {
+            limits::MAX_EVENTS_WHEN_FULL
+        } else {
+            limits::MAX_EVENTS
+        };
         if at.is_backfilled() {
             Err(HoldObstacle::Backfill)
         } else if key == HoldKey::Unknown {
             Err(HoldObstacle::UnknownKey)
-        } else if self.ledger.event_count() >= limits::MAX_EVENTS && !self.ledger.contains(mark) {
+        } else if self.ledger.event_count() >= max_events && !self.ledger.contains(mark) {
             Err(HoldObstacle::TooManyEvents)
         } else {
             let since = self.ledger.hold(mark, key.checksum(), now_unix_seconds());

@@ -3,6 +3,7 @@
 //! The checkpoint's position is that of the last sink, and each sink gets a frontier that begins there. `table` decides that
 //! without I/O. Each relay reaches the table through a [`SinkReporter`].
 
+mod row_outcomes;
 mod table;
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -10,6 +11,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 pub(crate) use table::StandingTable;
 use tailpost_core::batch::LogBatch;
 use tailpost_core::position::{Checkpoint, Frontier, LogCoordinates, LogPosition, Position, Tally};
+use tailpost_core::receipt::RowOutcome;
 use tailpost_facts::progress::IntakeCount;
 use tokio::sync::watch;
 
@@ -180,15 +182,30 @@ impl SinkReporter {
     }
 
     /// Notes that the sink settles the event without an acknowledgement, so that its row must stay.
-    pub(super) fn report_unacknowledged(&self, ordinal: u64) {
+    pub(super) fn report_unacknowledged(&self, ordinal: u64, outcome: &RowOutcome) {
         let ordinal = self.order_at_start().0 + ordinal;
-        self.standings.lock().add_unacknowledged(self.sink, ordinal);
+        self.standings
+            .lock()
+            .row_outcomes_of(self.sink)
+            .add_unacknowledged(ordinal, outcome);
     }
 
-    /// For an event that the sink's frontier has settled.
-    pub(super) fn was_acknowledged(&self, ordinal: u64) -> bool {
+    pub(super) fn report_filtered_event(&self) {
+        self.standings.lock().row_outcomes_of(self.sink).note_filtered_event();
+    }
+
+    /// Whether the rows of left-out events may have waited for a sink that the pipeline file no longer asks for.
+    pub(super) fn completes_earlier_rows(&self) -> bool {
+        self.standings.lock().row_outcomes_of(self.sink).completes_earlier_rows
+    }
+
+    /// The outcome of an event that the sink's frontier has settled; `None` if it is not known.
+    pub(super) fn earlier_outcome(&self, ordinal: u64) -> Option<RowOutcome> {
         let ordinal = self.order_at_start().0 + ordinal;
-        self.standings.lock().was_acknowledged(self.sink, ordinal)
+        self.standings
+            .lock()
+            .row_outcomes_of(self.sink)
+            .earlier_outcome(ordinal)
     }
 }
 

@@ -5,10 +5,8 @@ use std::sync::Arc;
 use tailpost_config::{CommitPolicy, Pipeline};
 use tailpost_core::position::{Checkpoint, Frontier, Frontiers, HeldEvent, HeldEvents, Position, Tally};
 
+use super::row_outcomes::RowOutcomes;
 use super::{Place, SinkIndex, Standing};
-
-/// Further events without an acknowledgement extend a run, which only keeps more rows.
-const MAX_UNACKNOWLEDGED_RUNS: usize = 100;
 
 #[derive(Debug)]
 pub(crate) struct StandingTable {
@@ -19,6 +17,9 @@ pub(crate) struct StandingTable {
     /// The number of the last batch that had rows of a backfill. A new session would read other rows, so no frontier may
     /// include that batch.
     last_backfill_batch: u64,
+    /// The first place in the log after that batch, or after a start without a checkpoint. The position waits there for a sink
+    /// that the commit policy does not need, and that has not settled the earlier events.
+    first_log_place: Option<Arc<Place>>,
     /// The checkpoint's position. It never goes back, because the database may have forgotten the log before it.
     position: Option<Arc<Place>>,
 }
@@ -32,8 +33,7 @@ struct SinkRow {
     has_outdated_frontier: bool,
     /// The sink was given up, and lacks some of the session's events before this ordinal.
     lost_before: u64,
-    /// See [`Frontier::unacknowledged`]. These are ordinals of the session.
-    unacknowledged: Vec<(u64, u64)>,
+    row_outcomes: RowOutcomes,
     /// The last boundary of the sink's watermark, and its order.
     passed: Option<((u64, u64), Position)>,
 }
@@ -54,13 +54,13 @@ impl StandingTable {
         let sinks = pipeline.sinks().zip(std::iter::once(true).chain(required));
         let sinks = sinks.map(|(sink, is_required)| {
             let own = stored.and_then(|stored| stored.sinks.get(sink.id()));
-            let mut frontier = own.filter(|_| is_usable).cloned().unwrap_or_default();
+            let frontier = own.filter(|_| is_usable).cloned().unwrap_or_default();
             SinkRow {
                 id: sink.id().to_owned(),
                 is_required,
                 has_outdated_frontier: stored.is_some() && own.is_none_or(|own| own.tally.events > 0 && !is_usable),
                 lost_before: 0,
-                unacknowledged: std::mem::take(&mut frontier.unacknowledged),
+                row_outcomes: RowOutcomes::new(pipeline, sink, &frontier),
                 standing: position.clone().map(|base| Standing { base, frontier }),
                 passed: None,
             }
@@ -71,6 +71,7 @@ impl StandingTable {
             selection,
             keeps_frontiers,
             last_backfill_batch: 0,
+            first_log_place: None,
             position,
         }
     }
@@ -92,8 +93,12 @@ impl StandingTable {
     }
 
     /// Call this before any sink gets the batch.
-    pub(crate) fn note_backfill_batch(&mut self, number: u64) {
-        self.last_backfill_batch = number;
+    pub(crate) fn note_batch_end(&mut self, end: &Arc<Place>) {
+        if end.checkpoint.backfill_position().is_some() {
+            (self.last_backfill_batch, self.first_log_place) = (end.batches, None);
+        } else {
+            self.first_log_place.get_or_insert_with(|| Arc::clone(end));
+        }
     }
 
     /// The number of the session's events before the checkpoint's position.
@@ -121,9 +126,23 @@ impl StandingTable {
 
     /// Whether the log keeps the sink's unsettled events, so that the other sinks can go on without duplicates.
     pub(crate) fn may_fall_behind(&self, sink: SinkIndex) -> bool {
-        self.standing_of(sink).is_some_and(|standing| {
-            standing.base.tally.events >= self.events_before_position() && self.may_frontier_begin_at(&standing.base)
-        })
+        self.log_kept_for(sink).is_some()
+    }
+
+    /// The place from which the log is kept for this sink.
+    fn log_kept_for(&self, sink: SinkIndex) -> Option<&Arc<Place>> {
+        let base = self.standing_of(sink).map(|standing| &standing.base);
+        let is_met_by_policy = |place: &&Arc<Place>| self.events_by_policy() >= Some(place.tally.events);
+        let first_log_place = || self.first_log_place.as_ref().filter(is_met_by_policy);
+        let place = base
+            .filter(|base| self.may_frontier_begin_at(base))
+            .or_else(first_log_place)?;
+        (self.keeps_frontiers && place.tally.events >= self.events_before_position()).then_some(place)
+    }
+
+    /// The number of the session's events that the commit policy lets the position pass.
+    fn events_by_policy(&self) -> Option<u64> {
+        self.value_by_policy(|sink| Some(self.standing_of(sink)?.base.tally.events))
     }
 
     /// Whether the sink has lost none of the events after the position.
@@ -165,23 +184,22 @@ impl StandingTable {
     }
 
     fn advance_position(&mut self) {
-        let base_events = |sink| Some(self.standing_of(sink)?.base.tally.events);
-        let Some(by_policy) = self.value_by_policy(base_events) else {
+        let Some(by_policy) = self.events_by_policy() else {
             return;
         };
-        let behind = (0..self.sinks.len()).filter(|sink| self.may_fall_behind(*sink));
-        let events = behind.filter_map(base_events).fold(by_policy, u64::min);
+        let kept = (0..self.sinks.len()).filter_map(|sink| self.log_kept_for(sink));
+        let events = kept.clone().map(|place| place.tally.events).fold(by_policy, u64::min);
         // Places without an event between them are equally safe, and the last of them frees the most log.
-        let bases = self.standings().map(|standing| &standing.base);
+        let places = self.standings().map(|standing| &standing.base).chain(kept);
         let candidates = self
             .position
             .iter()
-            .chain(bases.filter(|base| base.tally.events == events));
+            .chain(places.filter(|place| place.tally.events == events));
         let next = candidates.max_by_key(|place| place.order());
         self.position = next.cloned();
         let events = self.events_before_position();
         for row in &mut self.sinks {
-            row.unacknowledged.retain(|(_, last)| *last >= events);
+            row.row_outcomes.forget_before(events);
         }
     }
 
@@ -215,14 +233,11 @@ impl StandingTable {
             index: held.index.saturating_add(shift),
             ..*held
         });
-        let runs = row.unacknowledged.iter();
         Some(Frontier {
             tally: standing.reached().since(position.tally),
             held: HeldEvents(held.collect()),
             cause: standing.frontier.cause.clone(),
-            unacknowledged: Vec::from_iter(
-                runs.map(|(from, to)| (from.saturating_sub(first), to.saturating_sub(first))),
-            ),
+            rows: row.row_outcomes.evidence_from(first),
         })
     }
 
@@ -233,19 +248,7 @@ impl StandingTable {
         self.sinks[by_policy].passed.as_ref().map(|(_, position)| position)
     }
 
-    pub(super) fn add_unacknowledged(&mut self, sink: SinkIndex, ordinal: u64) {
-        let runs = &mut self.sinks[sink].unacknowledged;
-        let is_full = runs.len() >= MAX_UNACKNOWLEDGED_RUNS;
-        match runs.last_mut() {
-            Some((first, last)) if is_full || (*first..=*last + 1).contains(&ordinal) => {
-                (*first, *last) = (ordinal.min(*first), ordinal.max(*last));
-            }
-            _ => runs.push((ordinal, ordinal)),
-        }
-    }
-
-    pub(super) fn was_acknowledged(&self, sink: SinkIndex, ordinal: u64) -> bool {
-        let mut runs = self.sinks[sink].unacknowledged.iter();
-        !runs.any(|(first, last)| (*first..=*last).contains(&ordinal))
+    pub(super) fn row_outcomes_of(&mut self, sink: SinkIndex) -> &mut RowOutcomes {
+        &mut self.sinks[sink].row_outcomes
     }
 }

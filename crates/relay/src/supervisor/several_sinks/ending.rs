@@ -9,6 +9,7 @@ use tokio::time::Instant;
 use super::FanOut;
 use super::lane::{Lane, LaneState};
 use crate::relay::RelayEnd;
+use crate::relay::holds::limits::MAX_EVENTS;
 use crate::relay::standings::SinkIndex;
 use crate::supervisor::parts::PartsFactory;
 use crate::supervisor::relays::RelayOutcomes;
@@ -57,7 +58,10 @@ impl<P: PartsFactory> FanOut<'_, P> {
             self.lanes[0].feed_relay();
         }
         for lane in self.lanes.iter_mut().skip(usize::from(waits_to_commit)) {
-            if !lane.queue.has_waiting_batch() && !lane.is_set_aside {
+            // A relay with a full hold takes no further batch, so the rest of its queue must stay in the log.
+            if lane.handles.hold.event_count() >= MAX_EVENTS as u64
+                || !(lane.queue.has_waiting_batch() || lane.is_set_aside)
+            {
                 lane.close_channel();
             }
         }
@@ -110,7 +114,7 @@ impl<P: PartsFactory> FanOut<'_, P> {
                 events: Vec::new(),
                 skipped: SkipCounts::default(),
                 end: head.checkpoint.clone(),
-                more_follows: self.is_source_behind && !self.has_source_ended,
+                more_follows: false,
             });
         }
     }

@@ -36,7 +36,8 @@ pub(in crate::supervisor) struct FanOut<'a, P> {
     is_shared: bool,
     /// The end of the last batch, or else the session's start.
     pub(super) head: Option<Arc<Place>>,
-    pub(super) is_source_behind: bool,
+    /// When the last batch came, if it said that more follows.
+    pub(super) backlog_read_at: Option<Instant>,
     pub(super) has_source_ended: bool,
     /// Whether a sink that the commit policy needs is as far behind as it may be.
     pub(super) must_all_wait: bool,
@@ -69,7 +70,7 @@ impl<'a, P: PartsFactory> FanOut<'a, P> {
             acked: session.acked,
             is_shared: session.is_shared,
             head,
-            is_source_behind: true,
+            backlog_read_at: Some(Instant::now()),
             has_source_ended: false,
             must_all_wait: false,
             ending: Ending::default(),
@@ -134,7 +135,7 @@ impl<'a, P: PartsFactory> FanOut<'a, P> {
 
     fn take_batch(&mut self, batch: LogBatch) {
         self.supervisor.handles.reporter.report(Fact::BatchTaken(&batch.end));
-        self.is_source_behind = batch.more_follows;
+        self.backlog_read_at = batch.more_follows.then(Instant::now);
         // A refill must begin at the checkpoint's position, and not where the source has got to.
         let is_needed_and_behind = |sink: SinkIndex| self.lanes[sink].is_set_aside && !self.is_dispensable(sink);
         if batch.end.backfill_position().is_some() && (0..self.lanes.len()).any(is_needed_and_behind) {
@@ -146,15 +147,13 @@ impl<'a, P: PartsFactory> FanOut<'a, P> {
     }
 
     pub(super) fn queue_batch(&mut self, batch: LogBatch) {
-        let end = Place::after_batch(self.head.as_deref(), &batch);
-        if batch.end.backfill_position().is_some() {
-            self.standings.lock().note_backfill_batch(end.batches);
-        }
+        let end = Arc::new(Place::after_batch(self.head.as_deref(), &batch));
+        self.standings.lock().note_batch_end(&end);
         let queued = QueuedBatch::new(batch, &end);
         for lane in self.lanes.iter_mut().filter(|lane| lane.takes_batches()) {
             lane.queue.push(queued.clone());
         }
-        self.head = Some(Arc::new(end));
+        self.head = Some(end);
     }
 
     /// The number of events that the source has handed over.

@@ -18,6 +18,8 @@ use crate::supervisor::session::SinkCarryOver;
 
 /// A sink that has events, and settles none for this long, is stalled.
 const STALLED_AFTER: Duration = Duration::from_secs(1);
+/// After this long, it is down.
+const DOWN_AFTER: Duration = Duration::from_secs(30);
 
 pub(super) enum LaneState {
     Running {
@@ -104,6 +106,10 @@ impl Lane {
 
     pub(super) fn is_stalled(&self) -> bool {
         self.progressed_at.elapsed() >= STALLED_AFTER
+    }
+
+    pub(super) fn is_down(&self) -> bool {
+        self.progressed_at.elapsed() >= DOWN_AFTER
     }
 
     /// The relay's channel, if a batch waits for room in it.

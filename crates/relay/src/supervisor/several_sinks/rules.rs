@@ -42,8 +42,8 @@ pub(super) struct SinkFacts {
     pub(super) is_beyond_limits: bool,
     pub(super) is_set_aside: bool,
     pub(super) keeps_others_waiting: bool,
-    /// Whether it waits for its restart, or has events and settles none.
-    pub(super) is_stuck: bool,
+    /// Whether it has had events for a while, and has settled none.
+    pub(super) is_down: bool,
     /// Whether its last failure cannot pass by itself.
     pub(super) needs_person: bool,
     /// Whether another sink may still deliver events.
@@ -63,7 +63,7 @@ pub(super) enum SinkVerdict {
 pub(super) fn judge_sink(facts: SinkFacts) -> SinkVerdict {
     let is_at_limit = facts.is_beyond_limits || !facts.may_fall_behind;
     let needs_log = facts.is_set_aside || facts.keeps_others_waiting;
-    let keeps_too_much_log = facts.may_fall_behind && facts.is_beyond_limits && facts.is_stuck;
+    let keeps_too_much_log = facts.may_fall_behind && facts.is_beyond_limits && facts.is_down;
     if facts.is_dispensable && ((needs_log && is_at_limit) || keeps_too_much_log) {
         SinkVerdict::GiveUp
     } else if !facts.is_dispensable && facts.needs_person && (is_at_limit || !facts.has_working_neighbour) {
@@ -95,8 +95,8 @@ mod tests {
         };
         let slow = with(|facts| facts.keeps_others_waiting = true, well);
         let aside = with(|facts| facts.is_set_aside = true, well);
-        let stuck = with(|facts| facts.is_stuck = true, well);
-        let denied = with(|facts| facts.needs_person = true, stuck);
+        let down = with(|facts| facts.is_down = true, well);
+        let denied = with(|facts| facts.needs_person = true, down);
         let far = |facts| with(|facts| facts.is_beyond_limits = true, facts);
         let in_backfill = |facts| with(|facts| facts.may_fall_behind = false, facts);
         let alone = |facts| with(|facts| facts.has_working_neighbour = false, facts);
@@ -108,8 +108,8 @@ mod tests {
             ("slow in a backfill", in_backfill(slow), GoOn, GiveUp),
             ("set aside", aside, GoOn, GoOn),
             ("set aside at the limit", far(aside), AllWait, GiveUp),
-            ("stuck with room at the limit", far(stuck), GoOn, GiveUp),
-            ("stuck with room in a backfill", in_backfill(stuck), GoOn, GoOn),
+            ("down with room at the limit", far(down), GoOn, GiveUp),
+            ("down with room in a backfill", in_backfill(down), GoOn, GoOn),
             ("denied", denied, GoOn, GoOn),
             ("denied at the limit", far(denied), Halt, GiveUp),
             ("denied like all others", alone(denied), Halt, GoOn),

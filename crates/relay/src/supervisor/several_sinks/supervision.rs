@@ -15,6 +15,10 @@ use crate::relay::window::now_unix_us;
 use crate::relay::{RelayEnd, RelayOutcome};
 use crate::supervisor::parts::PartsFactory;
 
+const MAX_SILENCE: Duration = Duration::from_millis(500);
+/// More events are known to follow then, unless the log has changed. It may only have a long part without events.
+const MAX_SILENCE_BEFORE_FRONTIER: Duration = Duration::from_secs(30);
+
 /// How far a sink is behind the one that has got furthest.
 #[derive(Debug, Default)]
 struct Lag {
@@ -67,8 +71,9 @@ impl<P: PartsFactory> FanOut<'_, P> {
         let log_bytes = furthest
             .log_bytes
             .max(self.head.as_ref().map_or(0, |head| head.tally.log_bytes));
-        // The database's own times are compared, so that an old backlog alone is no reason to give a sink up.
-        let queued_us = self.lanes[sink].queue.oldest_time_us().filter(|time| *time > 0);
+        // The events of an old backlog can be days apart, so their times count only for a sink that is down.
+        let lane = &self.lanes[sink];
+        let queued_us = lane.queue.oldest_time_us().filter(|time| *time > 0 && lane.is_down());
         let queued_us = queued_us.map(|oldest| furthest.newest_us - oldest);
         let held = standing.frontier.held.0.iter();
         let held_us = held.map(|held| now_unix_us() - i64::from(held.since) * 1_000_000);
@@ -101,7 +106,7 @@ impl<P: PartsFactory> FanOut<'_, P> {
         let has_working_neighbour =
             others().any(|(_, lane)| !lane.needs_person() && !matches!(lane.state, LaneState::Ended));
         let has_hungry_neighbour = others().any(|(_, lane)| lane.is_hungry());
-        let is_catching_up = self.standings.lock().furthest().events > self.events_read();
+        let is_catching_up = self.is_reading_again();
         let may_fall_behind = self.may_go_alone(sink) && self.standings.lock().may_fall_behind(sink);
         let lane = &mut self.lanes[sink];
         let is_stuck = lane.is_resting() || lane.is_stalled();
@@ -119,7 +124,7 @@ impl<P: PartsFactory> FanOut<'_, P> {
             is_beyond_limits: has_events && (lag.log_bytes >= MAX_LOG_BYTES || lag.age >= MAX_AGE || is_log_at_risk),
             is_set_aside: lane.is_set_aside,
             keeps_others_waiting: has_hungry_neighbour && (is_too_slow || (lane.is_resting() && lane.is_full())),
-            is_stuck,
+            is_down: lane.is_down(),
             needs_person: lane.needs_person(),
             has_working_neighbour,
         }) {
@@ -156,8 +161,24 @@ impl<P: PartsFactory> FanOut<'_, P> {
             is_behind && lane.is_running() && reached >= Some(lane.queue.events_at_end())
         };
         let uses_source = |lane: &Lane| lane.takes_batches() && lane.is_running() && !lane.is_stalled();
-        let is_source_busy = self.is_source_behind && !self.has_source_ended && !self.must_all_wait;
+        let is_source_busy = self.is_source_in_backlog() && !self.has_source_ended && !self.must_all_wait;
         self.lanes.iter().enumerate().any(has_finished_queue) && !(is_source_busy && self.lanes.iter().any(uses_source))
+    }
+
+    /// A source can only guess that more follows, so its silence ends a backlog too.
+    fn is_source_in_backlog(&self) -> bool {
+        let max_silence = if self.is_reading_again() {
+            MAX_SILENCE_BEFORE_FRONTIER
+        } else {
+            MAX_SILENCE
+        };
+        self.backlog_read_at
+            .is_some_and(|at| at.elapsed() < max_silence || self.lanes.iter().any(Lane::is_full))
+    }
+
+    /// Whether a sink's frontier lies beyond the events that the source has handed over.
+    fn is_reading_again(&self) -> bool {
+        self.standings.lock().furthest().events > self.events_read()
     }
 
     /// Lets a sink without a relay go on at the source's position. It loses its unsettled events.
@@ -183,6 +204,9 @@ impl<P: PartsFactory> FanOut<'_, P> {
         let queue = &mut self.lanes[sink].queue;
         if !(may_repeat && queue.try_rewind_to(base.as_ref().map_or((0, 0), |base| base.order()))) {
             if !self.is_dispensable(sink) || self.standings.lock().may_fall_behind(sink) {
+                self.lanes[sink]
+                    .span
+                    .in_scope(|| tracing::info!("the log is read again, to try the failed sink once more"));
                 return self.end_session(sink, RelayEnd::ReadAgain);
             }
             self.move_to_head(sink);
@@ -224,7 +248,10 @@ impl<P: PartsFactory> FanOut<'_, P> {
     fn handle_failure(&mut self, sink: SinkIndex, end: RelayEnd) {
         let (reason, is_fault_of_target) = match &end {
             RelayEnd::SinkFailed(error) => (error.diagnosis(), error.is_transient() || error.is_access_denied()),
-            RelayEnd::Halted(halt) => (halt.diagnosis(), halt.is_limit_of_held_events()),
+            RelayEnd::Halted(halt) => match halt.describe_limit_of_held_events() {
+                Some(reason) => (reason, true),
+                None => (halt.diagnosis(), false),
+            },
             _ => return,
         };
         if self.is_dispensable(sink) || (is_fault_of_target && self.may_go_alone(sink)) {

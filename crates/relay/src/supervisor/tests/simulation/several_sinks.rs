@@ -78,6 +78,12 @@ impl World {
         self.stride > 1 && !self.is_required(sink)
     }
 
+    fn has_long_outage(&self) -> bool {
+        self.targets
+            .iter()
+            .any(|target| target.outage.end - target.outage.start > 10_000)
+    }
+
     fn events_before(&self, checkpoint: &Checkpoint) -> u64 {
         let Position::Postgres(at) = &checkpoint.position else {
             panic!("{checkpoint}")
@@ -138,6 +144,12 @@ impl World {
                 prefix: Arc::from("o"),
                 content: format!(r#"{{"aggregate_id": {key}, "payload": {number}}}"#).into(),
             }),
+            // The events are an hour apart, as in an old backlog, if no outage is long enough to reach the limit of time.
+            commit_time_us: if self.has_long_outage() {
+                0
+            } else {
+                number.cast_signed() * 3_600_000_000
+            },
             ..batch(1..=1, None).events.remove(0)
         }
     }
@@ -233,11 +245,12 @@ impl PartsFactory for Parts {
                     Some(LogBatch {
                         events: (first..=last).map(|number| world.event(number)).collect(),
                         end: world.position(last),
-                        more_follows: last < written,
+                        // PostgreSQL says so for each old event, also for the last one.
+                        more_follows: last * PACE + 1000 < world.now(),
                         ..batch(0..=0, None)
                     })
                 };
-                let is_behind = batch.as_ref().is_some_and(|batch| batch.more_follows);
+                let is_behind = read < EVENTS.min(self.world().now() / PACE);
                 batch.take_if(|batch| batch.events.is_empty());
                 if batch.is_some() {
                     log.batches.send_batch(&mut batch).await;
