@@ -260,10 +260,15 @@ impl<S: Sink> Relay<S> {
     /// Returns false if the current event's record must not be sent, because an earlier event holds its key.
     #[cold]
     pub(super) fn may_send_past_holds(&mut self, record: &Record) -> bool {
-        let Some((at, mark)) = self.intake.current_event().map(|(at, mark)| (at.clone(), mark)) else {
+        let Some((at, mark)) = self.intake.current_event() else {
             return true;
         };
         let key = self.holds.order.key_of(record, true);
+        // Nearly all records leave here, so this costs one look-up of the key.
+        if !mark.was_held && self.holds.keys.blocker_before(key, &mark).is_none() {
+            return true;
+        }
+        let at = at.clone();
         self.has_same_key_as_when_held(&mark, key) && !self.hold_if_behind_blocker(UNSENT, &mark, &at, key)
     }
 

@@ -178,6 +178,7 @@ impl<S: Sink> Relay<S> {
     /// Notes that the sink has taken the current event's record, which may be that of a retry.
     pub(in crate::relay) fn note_sent_record_for_holds(&mut self, seq: Seq) {
         if let Some((_, mark)) = self.intake.current_event()
+            && mark.is_retry
             && let Some(blocker) = self.holds.keys.blockers.get_mut(&mark.ordinal)
         {
             blocker.in_flight = Some((seq, Instant::now() + RETRY_TIMEOUT));

@@ -24,10 +24,11 @@ impl KeptWaiting {
     }
 
     /// Closes a period of this length, and says whether the others have waited long enough. `backlog_bytes` is 0 for a sink
-    /// that makes no progress.
-    pub(super) fn is_too_long_after(&mut self, period: Duration, backlog_bytes: u64) -> bool {
+    /// that makes no progress. While the log is read again, the others have no work of their own, so nothing is forgiven.
+    pub(super) fn is_too_long_after(&mut self, period: Duration, backlog_bytes: u64, is_reading_again: bool) -> bool {
         let waited = std::mem::take(&mut self.since_last_look);
-        self.balance = (self.balance + waited).saturating_sub(period.saturating_sub(waited) * FORGIVENESS);
+        let forgiveness = if is_reading_again { 0 } else { FORGIVENESS };
+        self.balance = (self.balance + waited).saturating_sub(period.saturating_sub(waited) * forgiveness);
         self.balance >= MIN_PATIENCE + Duration::from_secs_f64(backlog_bytes as f64 / BACKLOG_BYTES_PER_SECOND)
     }
 }
@@ -121,16 +122,17 @@ mod tests {
 
     #[test]
     fn only_a_much_slower_sink_keeps_the_others_waiting_too_long() {
-        let periods_until_too_long = |waited_ms, backlog_bytes| {
+        let periods_until_too_long = |waited_ms, backlog_bytes, is_reading_again| {
             let mut kept = KeptWaiting::default();
             (1..1000).find(|_| {
                 kept.add(Duration::from_millis(waited_ms));
-                kept.is_too_long_after(Duration::from_millis(100), backlog_bytes)
+                kept.is_too_long_after(Duration::from_millis(100), backlog_bytes, is_reading_again)
             })
         };
-        assert_eq!(periods_until_too_long(100, 0), Some(5));
-        assert_eq!(periods_until_too_long(100, 64 << 20), Some(25));
-        assert_eq!(periods_until_too_long(90, 0), Some(10));
-        assert_eq!(periods_until_too_long(75, 0), None);
+        assert_eq!(periods_until_too_long(100, 0, false), Some(5));
+        assert_eq!(periods_until_too_long(100, 64 << 20, false), Some(25));
+        assert_eq!(periods_until_too_long(90, 0, false), Some(10));
+        assert_eq!(periods_until_too_long(75, 0, false), None);
+        assert_eq!(periods_until_too_long(50, 0, true), Some(10));
     }
 }

@@ -111,7 +111,9 @@ impl<P: PartsFactory> FanOut<'_, P> {
         let lane = &mut self.lanes[sink];
         let is_stuck = lane.is_resting() || lane.is_stalled();
         let backlog_bytes = if is_stuck { 0 } else { lag.log_bytes };
-        let is_too_slow = lane.kept_waiting.is_too_long_after(period, backlog_bytes);
+        let is_too_slow = lane
+            .kept_waiting
+            .is_too_long_after(period, backlog_bytes, is_catching_up);
         let is_behind = is_stuck || is_catching_up || lane.is_set_aside;
         lane.handles
             .hold
