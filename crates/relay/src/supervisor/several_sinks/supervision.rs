@@ -34,7 +34,8 @@ impl<P: PartsFactory> FanOut<'_, P> {
         self.must_all_wait = false;
         for sink in 0..self.lanes.len() {
             let unsettled = self.standings.lock().unsettled_among(sink, self.events_read());
-            self.lanes[sink].note_progress(unsettled == 0 || is_paused);
+            let only_holds = self.lanes[sink].failure.is_none() && self.has_reached(sink, self.events_read());
+            self.lanes[sink].note_progress(unsettled == 0 || only_holds || is_paused);
             if self.signals.stop.is_cancelled() {
                 continue;
             }
@@ -56,6 +57,11 @@ impl<P: PartsFactory> FanOut<'_, P> {
             self.end_session(0, RelayEnd::ReadAgain);
         }
         self.ask_for_commit_if_others_have_moved();
+    }
+
+    /// Whether the sink has settled or holds each of the session's first `events` events.
+    fn has_reached(&self, sink: SinkIndex, events: u64) -> bool {
+        (self.standings.lock().standing_of(sink)).is_some_and(|standing| standing.reached().events >= events)
     }
 
     fn has_unproved_frontier(&self, sink: SinkIndex) -> bool {
@@ -158,9 +164,8 @@ impl<P: PartsFactory> FanOut<'_, P> {
     /// Whether a sink that is set aside has finished its queue, and the others have had their turn.
     fn is_time_to_catch_up(&self) -> bool {
         let has_finished_queue = |(sink, lane): (SinkIndex, &Lane)| {
-            let reached = self.standings.lock().standing_of(sink).map(|at| at.reached().events);
             let is_behind = lane.is_set_aside && !lane.is_given_up;
-            is_behind && lane.is_running() && reached >= Some(lane.queue.events_at_end())
+            is_behind && lane.is_running() && self.has_reached(sink, lane.queue.events_at_end())
         };
         let uses_source = |lane: &Lane| lane.takes_batches() && lane.is_running() && !lane.is_stalled();
         let is_source_busy = self.is_source_in_backlog() && !self.has_source_ended && !self.must_all_wait;

@@ -51,7 +51,6 @@ struct Target {
     completed_at: u64,
 }
 
-#[derive(Debug)]
 struct World {
     pipeline: Pipeline,
     targets: Vec<Target>,
@@ -407,7 +406,11 @@ fn simulate(seed: u64) -> Result<(), String> {
     }
     run_process(&world, now, END, false);
     let world = world.lock().unwrap();
-    let check = |holds: bool, what: String| holds.then_some(()).ok_or_else(|| format!("{what}\n{world:?}"));
+    let check = |holds: bool, what: String| {
+        holds
+            .then_some(())
+            .ok_or_else(|| format!("{what}: {:?}", world.targets))
+    };
     check(world.violation.is_none(), format!("{:?}", world.violation))?;
     let is_at_end = world.events_before(&world.saved) == EVENTS && world.saved.history.frontiers.is_none();
     check(is_at_end, format!("the checkpoint ends at {}", world.saved))?;
