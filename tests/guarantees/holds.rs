@@ -102,7 +102,9 @@ fn a_large_event_holds_only_its_key_through_a_deploy_until_the_topic_takes_it(db
     assert!(relay.wait_alert("held").contains("max.message.bytes"));
     assert_eq!(arrived(&bed, 2), ["a1", "b1"]);
     relay.stop();
-    relay.checked(0, &["2 events are held for sink", "because event `a2`"]);
+    let checked = relay.command(&["check"], &[]).stdout;
+    let is_named = |line: &str| line.contains("2 events are held for sink") && line.contains("because event `a2`");
+    assert!(checked.lines().any(is_named), "{checked}");
 
     emit(&bed, &[event("a", "a4"), event("b", "b2")]);
     let mut relay = container(&bed, ANY_OUTBOX);

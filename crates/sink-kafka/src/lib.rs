@@ -250,6 +250,10 @@ impl Sink for KafkaSink {
         self.topics.add_upcoming_topics(topics);
     }
 
+    fn set_can_hold(&mut self, can_hold: bool) {
+        self.topics.can_hold = can_hold;
+    }
+
     fn isolate_record(&mut self, seq: Seq) {
         self.isolated = Some(seq);
     }

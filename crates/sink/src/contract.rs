@@ -56,6 +56,9 @@ pub trait Sink: Send + 'static {
     /// refused too, without sending it.
     fn hold_refused_record(&mut self, _seq: Seq) {}
 
+    /// Tells the sink whether the next records can be held. If not, it should wait for a cause that may pass, and not refuse them.
+    fn set_can_hold(&mut self, _can_hold: bool) {}
+
     /// Tells the sink that a refusal of the record `seq` has ended a session before, so it should be sent apart from others.
     fn isolate_record(&mut self, _seq: Seq) {}
 

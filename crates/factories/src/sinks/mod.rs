@@ -336,6 +336,10 @@ impl Sink for AnySink {
         with_target!(&mut self.target, sink => sink.hold_refused_record(seq));
     }
 
+    fn set_can_hold(&mut self, can_hold: bool) {
+        with_target!(&mut self.target, sink => sink.set_can_hold(can_hold));
+    }
+
     fn isolate_record(&mut self, seq: Seq) {
         with_target!(&mut self.target, sink => sink.isolate_record(seq));
     }

@@ -91,6 +91,8 @@ pub struct DeadLetterTopic {
 pub(crate) struct TopicCatalog {
     kafka: Arc<config::KafkaConfig>,
     unknown: UnknownTopicPolicy,
+    /// False while the relay could not hold a rejected record, as in a backfill.
+    pub(crate) can_hold: bool,
     dead_letter_topic: Option<DeadLetterTopic>,
     known: HashMap<Arc<str>, KnownTopic>,
     missing: HashMap<Arc<str>, MissingTopic>,
@@ -116,6 +118,7 @@ impl TopicCatalog {
         Self {
             kafka: Arc::clone(kafka),
             unknown,
+            can_hold: true,
             dead_letter_topic,
             known: HashMap::new(),
             missing: HashMap::new(),
@@ -268,7 +271,10 @@ impl TopicCatalog {
         TopicLookup {
             producer: Arc::clone(producer),
             kafka: Arc::clone(&self.kafka),
-            unknown: self.unknown.clone(),
+            unknown: match &self.unknown {
+                UnknownTopicPolicy::Hold { .. } if !self.can_hold => UnknownTopicPolicy::Wait,
+                policy => policy.clone(),
+            },
             needed: Arc::clone(&needed.name),
             is_for_dead_letters: of_dead_letters.is_some(),
             creation: self.kafka.create_topics.or(own_creation),

@@ -219,6 +219,9 @@ impl<S: Sink> Relay<S> {
             self.halt_at(UNSENT, RelayEnd::ReadAgain);
             return None;
         }
+        let has_earlier_position = self.holds.ledger.last_batch_end().is_some();
+        self.sink
+            .set_can_hold(has_earlier_position && batch.end.backfill_position().is_none());
         let marks = self.holds.ledger.take_batch(batch).ok();
         self.gates.sign_left_out_rows(&mut self.holds.ledger.left_out_rows);
         if marks.is_none() {

@@ -59,9 +59,8 @@ impl<P: PartsFactory> FanOut<'_, P> {
         }
         for lane in self.lanes.iter_mut().skip(usize::from(waits_to_commit)) {
             // A relay with a full hold takes no further batch, so the rest of its queue must stay in the log.
-            if lane.handles.hold.event_count() >= MAX_EVENTS as u64
-                || !(lane.queue.has_waiting_batch() || lane.is_set_aside)
-            {
+            let has_full_hold = lane.is_stalled() && lane.handles.hold.event_count() >= MAX_EVENTS as u64;
+            if has_full_hold || !(lane.queue.has_waiting_batch() || lane.is_set_aside) {
                 lane.close_channel();
             }
         }
