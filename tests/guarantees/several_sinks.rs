@@ -400,7 +400,7 @@ fn rows_that_have_waited_for_a_sink_are_marked_when_it_is_removed_from_the_file(
     relay.rewrite(&bed.fill(&pipeline));
     relay.run_once();
     assert_eq!(marked_rows::count_with(&bed, "SENT"), 2);
-    assert_topic_has_each_once(&bed, 2);
+    bed.kafka.committed_reader(&[bed.events()]).exactly(2);
 }
 
 /// An entry for the start of a list of sinks.
