@@ -18,7 +18,7 @@ pub enum Obstacle {
     Audit,
     /// The sink takes no records.
     Sink,
-    /// One of several sinks has failed, and waits for its restart.
+    /// The sink has failed and waits for its restart, while the other sinks of the pipeline go on.
     SinkDown,
     /// Such a sink has failed in a way that needs a person, and has delivered nothing since.
     SinkFailed,

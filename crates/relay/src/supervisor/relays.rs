@@ -26,7 +26,7 @@ pub(super) struct NewSink<S> {
     window: InFlightWindow,
 }
 
-/// What connects the relays with the rest of their session.
+/// The channels, the shared progress and the stop signals that a session gives to its relays.
 pub(super) struct SessionRelays<'a> {
     pub(super) batches: mpsc::Receiver<LogBatch>,
     /// Takes each checkpoint to save.
